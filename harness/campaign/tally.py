@@ -149,9 +149,10 @@ class Tally:
         for name, held in result.properties.items():
             self.properties[name] = held or self.properties.get(name, False)
         if result.exercise is not None:
-            stall = result.exercise.longest_stall
+            stall, outage = result.exercise.longest_stall, result.exercise.longest_outage
             stall = stall and replace(stall, basic_check=result.basic_check)
-            self.exercise += replace(result.exercise, longest_stall=stall)
+            outage = outage and replace(outage, basic_check=result.basic_check)
+            self.exercise += replace(result.exercise, longest_stall=stall, longest_outage=outage)
             self.sites.add(result.exercise.site_faults)
             self.sites.add_words(result.exercise.name_words)
         if (

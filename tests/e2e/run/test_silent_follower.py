@@ -4,7 +4,10 @@ import json
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.harness.plan.model import read
+from splitbrain.harness.reproduce.trials import reproduction_of
 from splitbrain.harness.run import silent_follower
 from tests.support import in_sync
 
@@ -37,7 +40,10 @@ def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_keeps_that_limi
 ):
     done = run("InSync", *STALL)
     assert done.returncode == 0, done
-    assert 15 <= json.loads((tmp_path / "store/latest/plan.json").read_text())["give_up_s"] < 16
+    plan = read(tmp_path / "store/latest/plan.json")
+    assert 15 <= plan.give_up_s < 16
+    saved = reproduction_of(replace(plan, give_up_s=None), tmp_path / "store/latest")
+    assert saved.give_up_s == plan.give_up_s
     monkeypatch.setattr(silent_follower, "give_up_s", mock.Mock(side_effect=AssertionError))
     assert cli("replay", "store/latest", cwd=tmp_path).returncode == 0
 

@@ -5,11 +5,13 @@ import pytest
 
 import splitbrain
 from splitbrain import Config, Op
+from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.effect import spans_of
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.progress import Progress, pass_lines
@@ -262,6 +264,13 @@ def test_an_outage_lasts_until_the_recovery_has_a_write(awaited_until_s, seconds
     found = longest_outage(lambda at_s, *_: at_s >= 35, recovery=recovery, time_limit_s=40)
     assert round(found.seconds) == seconds
     assert ("40.0 s of it, because the load was over" in found.no_bound) == bool(awaited_until_s)
+
+
+def test_a_campaign_names_the_basic_check_of_its_longest_outage():
+    tally = Tally()
+    figures = Exercise(load_s=40, searched_s=40, longest_outage=longest_outage(outage))
+    tally.add(Result(0, "valid", exercise=figures, basic_check="elections"))
+    assert "in basic check elections" in next(pass_lines(tally.exercise))
 
 
 def test_no_outage_is_claimed_only_after_a_search():
