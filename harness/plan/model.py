@@ -253,7 +253,6 @@ def _fitted_to_system(
         faults = designs.without_leader(faults)
     if not config.cluster_kind.is_traced:
         faults = designs.without_optional_sites(faults)
-        faults = designs.without_paused_voters(faults, nodes)
     member_traits = member_traits_of(config)
     if member_traits is not None:
         faults = designs.with_supported_changes(faults, member_traits)
@@ -379,8 +378,9 @@ def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
     system = systems.by_name(config.system)
     adapter_faults = system.service.faults if system.service is not None else {}
     tasks = [adapter_faults[name].task(name) for name in harmless_faults(config)]
+    may_pause = config.cluster_kind.is_traced  # not every cluster on real time can pause a node
     return {
-        **supported_kinds(system.unsupported),
+        **supported_kinds(system.unsupported, may_pause=may_pause),
         **maintenance.kinds_of(tasks),
         **{name: method.kind(name) for name, method in adapter_faults.items()},
     }

@@ -17,12 +17,10 @@ from splitbrain.nemesis.plan.faults import (
     LyingDisk,
     Membership,
     Partition,
-    Pause,
     PowerLoss,
     Stop,
     wants_leader,
 )
-from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.target import MemberTraits
 
 _ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)
@@ -70,17 +68,6 @@ def without_optional_sites(events: Sequence[FaultEvent]) -> Plan:
         event
         for event in events
         if not (event.is_at_site and (event.episode or (event.when and event.when.after)))
-    )
-
-
-def without_paused_voters(events: Sequence[FaultEvent], nodes: Sequence[str]) -> Plan:
-    """Start the elections of `failovers.hold_votes` with a partition, since not every cluster can pause a node."""
-    size = len(nodes) - majority(len(nodes))
-    return tuple(
-        replace(event, fault=Partition(topology="trigger", nodes=event.fault.nodes[:size]))
-        if event.kind == "succession-late-vote" and isinstance(event.fault, Pause)
-        else event
-        for event in events
     )
 
 

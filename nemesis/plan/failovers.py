@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import chain, islice, pairwise
 from random import Random
 from typing import NamedTuple
@@ -164,14 +165,18 @@ def hold_voter_traffic(turn: Turn, random: Random) -> Faults:
     yield from swap(turn, random)
 
 
-def hold_votes(turn: Turn, random: Random) -> Faults:
+def hold_votes(turn: Turn, random: Random, *, may_pause: bool) -> Faults:
     """Start an election in which one node gets its responses only after the others have elected a leader without it.
 
-    The others are paused until that node has asked for their votes. If no election follows, the leader is cut off.
+    The others are paused until that node has asked for their votes. Where nodes may not be paused, a brief cut of
+    the leader starts the election. If no election follows, the leader is cut off.
     """
     turn = replace(turn, tenure=turn.tenure + 1)  # the previous turn's responses are still on their way
     asking, length = uniform(random, 0.9, 1.2), uniform(random, 2.0, 2.6)
-    yield Pause(aim="trigger", nodes=turn.order[:-1]), turn.lasting(asking)
+    if may_pause:
+        yield Pause(aim="trigger", nodes=turn.order[:-1]), turn.lasting(asking)
+    else:
+        yield turn.cut(), turn.lasting(asking)
     yield turn.delay(turn.order[:-1], "out", length), turn.lasting(length)
     yield turn.delay(turn.order[:-1], "in", length - asking), turn.lasting(length - asking, earlier=-asking)
     yield from swap(replace(turn, tenure=turn.tenure + length + 1), random)
@@ -276,7 +281,8 @@ def _script(
 cuts = _script((swap, swap, drop_acknowledgements))
 slow_leaders = _script((swap, pause, drop_acknowledgements), holds_leaders=True)
 restarts = _script((restart_voters, swap, hold_voter_traffic))
-late_votes = _script((hold_votes,), [[COMMITS]])
+late_votes = _script((partial(hold_votes, may_pause=True),), [[COMMITS]])
+late_votes_without_pause = _script((partial(hold_votes, may_pause=False),), [[COMMITS]])
 # A successor must commit before the old lease ends, for which slow links would leave no time.
 leases = _script((delay_renewals, delay_renewals, restart_grantors), [[COMMITS]], has_slow_links=False)
 retries = _script((lose_responses,), [[COMMITS]])

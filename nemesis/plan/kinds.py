@@ -814,9 +814,16 @@ WITHOUT_SCRIPTS = _registry(replace(fault_kind, draw_steps=None) for fault_kind 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
 
 
-def supported_kinds(missing_abilities: Container[str]) -> Mapping[str, FaultKind]:
-    """Return the catalogue for a system that lacks some capabilities: `crash` omits the unsupported crash points."""
+def supported_kinds(missing_abilities: Container[str], *, may_pause: bool = True) -> Mapping[str, FaultKind]:
+    """Return the catalogue for a system that lacks some capabilities.
+
+    `crash` omits the unsupported crash points. Unless `may_pause`, `succession-late-vote` does without pauses.
+    """
+    kinds = dict(KINDS)
     points = tuple(point for point in CRASH_POINTS if f"crash-{point}" not in missing_abilities)
-    if points == CRASH_POINTS:
-        return KINDS
-    return {**KINDS, "crash": replace(KINDS["crash"], draw=partial(draw_crashes, allowed=points))}
+    if points != CRASH_POINTS:
+        kinds["crash"] = replace(KINDS["crash"], draw=partial(draw_crashes, allowed=points))
+    if not may_pause:
+        late_vote = KINDS["succession-late-vote"]
+        kinds[late_vote.name] = replace(late_vote, draw_steps=failovers.late_votes_without_pause)
+    return kinds

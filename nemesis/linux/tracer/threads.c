@@ -26,6 +26,13 @@ pid_t real_pid(pid_t pid) {
   return pid;
 }
 
+/* Returns the path of one of a thread's files in /proc. It lasts until the next call. */
+static const char *proc_path(const struct thread *thread, const char *name) {
+  static char path[64];
+  snprintf(path, sizeof path, "/proc/%d/task/%d/%s", thread->pid, thread->tid, name);
+  return path;
+}
+
 struct thread *find_or_add_thread(pid_t tid) {
   struct thread *thread = find_thread(tid);
   if (thread != NULL) return thread;
@@ -44,9 +51,8 @@ struct thread *find_or_add_thread(pid_t tid) {
     thread->virtual_pid = threads[i]->virtual_pid;
   }
   if (thread->virtual_pid == 0) thread->virtual_pid = is_host ? tid : next_virtual_pid();
-  char path[64];
-  snprintf(path, sizeof path, "/proc/%d/task/%d/stat", thread->pid, tid);
-  if ((thread->stat_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0 && errno != ENOENT) fail("open a thread's status");
+  thread->stat_fd = open(proc_path(thread, "stat"), O_RDONLY | O_CLOEXEC);
+  if (thread->stat_fd < 0 && errno != ENOENT) fail("open a thread's status");
   return threads[thread_count++] = thread;
 }
 
@@ -76,9 +82,8 @@ static const char *stat_field(const struct thread *thread, int number) {
 /* A thread marks itself as sleeping before it checks whether it must, and may be preempted in between. Reading this
  * file waits until the thread has really left the run queue, or else gives "running". */
 static bool is_runnable(const struct thread *thread) {
-  char path[64], first = 0;
-  snprintf(path, sizeof path, "/proc/%d/task/%d/syscall", thread->pid, thread->tid);
-  int file = open(path, O_RDONLY);
+  char first = 0;
+  int file = open(proc_path(thread, "syscall"), O_RDONLY);
   bool is_read = read(file, &first, 1) == 1;
   close(file);
   return is_read && first == 'r';
@@ -108,20 +113,14 @@ static uint64_t number_after(const char *text, const char *label, int base) {
   return line != NULL ? strtoull(line + strlen(label), NULL, base) : 0;
 }
 
-static const char *read_status(const struct thread *thread) {
-  char path[64];
-  snprintf(path, sizeof path, "/proc/%d/task/%d/status", thread->pid, thread->tid);
-  return read_text(path);
-}
+static const char *read_status(const struct thread *thread) { return read_text(proc_path(thread, "status")); }
 
 static uint64_t sleep_count(const struct thread *thread) {
   return number_after(read_status(thread), "\nvoluntary_ctxt_switches:", 10);
 }
 
 static bool awaits_fuse(const struct thread *thread) {
-  char path[64];
-  snprintf(path, sizeof path, "/proc/%d/task/%d/wchan", thread->pid, thread->tid);
-  const char *function = read_text(path);
+  const char *function = read_text(proc_path(thread, "wchan"));
   return strstr(function, "request_wait_answer") != NULL || strstr(function, "fuse_") != NULL;
 }
 

@@ -8,8 +8,9 @@ from splitbrain.harness import plan
 from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.config.model import ScenarioConfig
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.nemesis.plan.families import FAMILIES, family_of
 from splitbrain.nemesis.plan.faults import Pause
-from splitbrain.nemesis.plan.kinds import KINDS
+from splitbrain.nemesis.plan.kinds import BASIC_NAMES, KINDS
 from splitbrain.nemesis.plan.schedule import draw
 from splitbrain.nemesis.plan.timing import Timing
 
@@ -46,3 +47,10 @@ def test_a_scenario_names_the_substitute():
 def test_late_votes_need_no_pause_on_real_time(cluster):
     drawn = plan.draw(Config(cluster=cluster, faults=("succession-late-vote",)), 1)
     assert any(isinstance(event.fault, Pause) for event in drawn.faults) == (cluster == "virtual")
+
+
+@pytest.mark.parametrize("name", sorted(BASIC_NAMES))
+def test_the_fault_of_a_basic_check_is_in_a_family_of_its_category(name):
+    family = family_of(name)
+    assert family in FAMILIES
+    assert KINDS[family].category == KINDS[name].category
