@@ -467,6 +467,8 @@ class Reading:
         if self.tags and "results" not in history.ignored:
             name = next(filter(may_hold_answers, self.extras), "value")
             fields.append(unread_cells.results_of_controls(name, is_converted=self.format == "memory"))
+        if not fields:
+            return None
 
         if members:
             calls, suspects = unread_cells.calls_and_suspects(members, indexes)

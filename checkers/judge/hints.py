@@ -72,7 +72,7 @@ def hints(
     readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
     notes = [*_hints_on_failed_writes(calls, readers, bare=history.bare_mismatch)]
     notes += _hints_on_missing_results(calls)
-    notes += _hints_on_numbers_as_text(calls, readers)
+    notes += _hints_on_numbers_as_text(calls, _in_counterexample(readers, verdict))
     if verdict is not None:
         notes += _hints_on_level(history, verdict)
     if history.initial is not None:
@@ -84,6 +84,14 @@ def hints(
     if target is not None and (len(history) <= WHOLE_EVENTS or _unwritten(calls, readers)):
         notes += _initial_rows(history, target)
     return tuple(notes)
+
+
+def _in_counterexample(calls: Sequence[Call], verdict: Verdict | None) -> Sequence[Call]:
+    """Return the calls that prove the violation; all of them if the verdict names none."""
+    indexes = set(verdict.proof) if verdict is not None else set()
+    if not indexes:
+        return calls
+    return [call for call in calls if call.invoke.index in indexes or call.complete.index in indexes]
 
 
 def _hints_on_level(history: History, verdict: Verdict) -> Iterator[str]:
@@ -102,11 +110,13 @@ def _hints_on_level(history: History, verdict: Verdict) -> Iterator[str]:
 
 def _hints_on_missing_results(calls: Sequence[Call]) -> Iterator[str]:
     """Report reads that all lack a result."""
-    results = []
+    read_count = 0
     for call in calls:
-        if call.status == "ok":
-            results += _results_of(call)
-    if len(results) > 1 and all(result is None for result in results):
+        results = _results_of(call) if call.status == "ok" else []
+        if any(result is not None for result in results):
+            return
+        read_count += len(results)
+    if read_count > 1:
         yield (
             "no read has a result, which is the likely cause; record what each read returned in the field result, or "
             "name your own field for it, as in --field result=reply"
@@ -115,14 +125,18 @@ def _hints_on_missing_results(calls: Sequence[Call]) -> Iterator[str]:
 
 def _hints_on_numbers_as_text(calls: Sequence[Call], readers: Sequence[Call]) -> Iterator[str]:
     """Report a number that is written in one form and read in another, such as 1250 and "1,250"."""
-    written = _items_written(calls)
+    numbers_seen = [(key, seen) for key, seen in _items_seen(readers) if _as_number(seen) is not None]
+    if not numbers_seen:
+        return
+    keys = {key for key, _seen in numbers_seen}
+    written = {(key, value) for key, value in _items_written(calls) if key in keys}
+    unwritten = [item for item in numbers_seen if item not in written]
+    if not unwritten:
+        return
     # By key and number, the form in which it was written. Sorting makes the choice among several repeatable.
     forms = {(key, _as_number(value)): value for key, value in sorted(written, key=repr)}
-    for key, seen in _items_seen(readers):
-        number = _as_number(seen)
-        if number is None or (key, seen) in written:
-            continue
-        form = forms.get((key, number))
+    for key, seen in unwritten:
+        form = forms.get((key, _as_number(seen)))
         if form is not None and (isinstance(seen, str) or isinstance(form, str)):
             yield (
                 f"{show(form, _CHARS)} was written and {show(seen, _CHARS)} was read, which is the likely cause: a "
@@ -161,6 +175,8 @@ def _results_of(call: Call) -> list[Any]:
 
 def _as_number(value: Any) -> Decimal | None:
     """Return the number that a value is or spells, such as 1250 for "1,250"; else None."""
+    if not isinstance(value, int | float | str | Decimal):  # the text of a large collection is costly
+        return None
     text = str(value).strip()
     if re.fullmatch(r"-?\d{1,3}(?:[, _']\d{3})+(?:\.\d+)?", text):
         text = re.sub("[, _']", "", text)
