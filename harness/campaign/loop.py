@@ -116,7 +116,7 @@ class Campaign:
 
     @property
     def _is_stopped(self) -> bool:
-        return self.stops_at_failure and self.tally.has_failure
+        return bool(self.tally.checker_error) or (self.stops_at_failure and self.tally.has_failure)
 
     @property
     def _has_time(self) -> bool:
@@ -168,7 +168,7 @@ def run_tasks(
     idle: Callable[[], None] = lambda: None,
     on_stored: OnStored = lambda _result: None,
 ) -> Generator[Result, None, None]:
-    """Yield results as they arrive. A disagreement of the checkers ends the loop: no verdict can be trusted.
+    """Yield results as they arrive. A disagreement of the checkers, or an error in the user's, ends the loop.
 
     Args:
         tasks: consumed lazily, as workers become free.
@@ -204,7 +204,7 @@ def run_tasks(
             if result.is_failure and result.run_dir and len(stored) < STORED_MAX:
                 stored.update(bug.signature for bug in result.by_bug())
             yield result
-            if result.signature == DISAGREEMENT:
+            if result.signature == DISAGREEMENT or result.checker_error:
                 return
 
 

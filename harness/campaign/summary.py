@@ -47,11 +47,11 @@ class Summary:
     faults: int
     untested: Sequence[str]
     warnings: Sequence[str]
-    unreached: int
     checklist: Checklist
     exercise: Exercise
     server_versions: Sequence[str]
     cut_runs: Sequence[CutRun] = ()
+    checker_error: Sequence[str] = ()
 
     def lines(self, *, is_verbose: bool = False) -> list[str]:
         """Return the text for a terminal."""
@@ -59,7 +59,7 @@ class Summary:
             return [*self.details(), *self._unknowns()]
         hints = [f"note: {hint}" for hint in self.exercise.hints]
         if self.valid == "invalid":  # the gaps matter only once the failure is fixed
-            return [*self.checklist.overview(), *hints, *self._cuts()]
+            return [*self.checklist.overview(), *hints, *self._cuts(), *self.checker_error]
         coverage = self._pass_lines()
         return [*self.checklist.overview(), *coverage, *hints, *self._caveats(), *self._unknowns()]
 
@@ -89,6 +89,7 @@ class Summary:
             *self._cuts(),
             *(f"note: {limit}" for limit in self.exercise.disk_limits),
             *(f"warning: {warning}" for warning in self.warnings),
+            *self.checker_error,
         ]
 
     def _unknowns(self) -> list[str]:

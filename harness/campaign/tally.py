@@ -87,6 +87,7 @@ class Tally:
         checklist: the basic checks, which count towards the verdict and the reach, but not as seeds.
         warnings: the warnings of a weak pass that all valid seeds have.
         why_given_up: why no further seeds are started, if that is so.
+        checker_error: the first `Result.checker_error`, which ends the campaign.
     """
 
     required_faults: tuple[str, ...] = ()
@@ -116,6 +117,7 @@ class Tally:
     checklist: Checklist = field(default_factory=Checklist)
     warnings: tuple[str, ...] = ()
     why_given_up: str = ""
+    checker_error: tuple[str, ...] = ()
     _failed_starts: int = 0  # seeds in a row that ended in the same way before any operation
     _last_signature: str = ""
     _never_succeeded: dict[str, int] = field(default_factory=dict)  # attempts, by kind of operation
@@ -134,6 +136,7 @@ class Tally:
     def add(self, result: Result) -> Result:
         """Count a result, and return it with only those features that no earlier seed reached."""
         self.wall_seconds += result.wall_seconds
+        self.checker_error = self.checker_error or result.checker_error
         is_counted = result.is_failure or not result.is_unreached
         if result.cut:
             self.cut_runs.append(CutRun(result.seed, result.basic_check, result.cut, is_counted))
@@ -252,6 +255,9 @@ class Tally:
 
     def _gaps(self) -> Iterator[tuple[str, str]]:
         """Yield the code and the message of each gap."""
+        if self.checker_error:  # the other gaps follow from this one
+            yield "checker-error", "stopped at once, because of the error in your checker"
+            return
         if not self.seeds:
             yield "no-seeds", "no seed ran"
             return
@@ -297,7 +303,7 @@ class Tally:
             faults=self.faults,
             untested=self.gaps(),
             warnings=(*self.warnings, describe_silent(silent)) if silent else self.warnings,
-            unreached=self.unreached,
+            checker_error=self.checker_error,
             cut_runs=self.cut_runs,
             checklist=self.checklist,
             exercise=self.exercise,

@@ -28,6 +28,7 @@ from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.plan.model import profile_in
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.plan.replication import has_free_size
 from splitbrain.harness.record.facts import SilentNode
 from splitbrain.harness.run.node_evidence import NodeEvidence, Send, on_other_keys
 from splitbrain.harness.systems.adapter_errors import is_timeout
@@ -48,6 +49,10 @@ STOP_S = 0.3  # on a busy machine, some threads of a process still run for a mom
 CAS_TRIES = 5
 SNAPSHOT_WRITES = 40  # enough for the nodes to take their own snapshots, at a low threshold
 WRITE_REQUESTS_MAX = 5  # of one write, whose responses are dropped in turn
+COUNTER_BASE, COUNTER_DIGITS = (
+    4,
+    10,
+)  # a write that is repeated after a timeout must not carry into the next digit
 TIMED_OUT = "timed out"  # the error of an operation without a response
 ONE_READER = "this needs a second node that serves reads"
 Result = Literal["ok", "wrong", "unknown", "skipped"]
@@ -86,6 +91,15 @@ class Probe(NamedTuple):
     shows: Callable[[Any, int | None], bool]
 
 
+def _digit_of(number: int) -> int:
+    """Return the amount that stands for a number in a counter. Each has its own digit, so a sum shows all its writes.
+
+    >>> _digit_of(1), _digit_of(2), _digit_of(3)
+    (1, 4, 16)
+    """
+    return int(COUNTER_BASE ** ((number - 1) % COUNTER_DIGITS))
+
+
 PROBES: Sequence[Probe] = (
     Probe(
         "register",
@@ -99,7 +113,25 @@ PROBES: Sequence[Probe] = (
         ("read", None),
         lambda read_value, number: number in read_value,
     ),
+    Probe(
+        "counter",
+        lambda number: ("add", _digit_of(number)),
+        ("read", None),
+        lambda count, number: isinstance(count, int) and count // _digit_of(number or 0) % COUNTER_BASE > 0,
+    ),
 )
+
+
+WITHOUT_PROBE = Finding(
+    "the steps that write a number and read it back",
+    "skipped",
+    "they need the methods `read` and `write`, `add` and `elements`, or `increase` and `count`",
+)
+
+
+def probe_for(served: Sequence[str]) -> Probe | None:
+    """Return the first probe that these workloads allow."""
+    return next((probe for probe in PROBES if probe.workload in served), None)
 
 
 class Answer(NamedTuple):
@@ -144,12 +176,14 @@ class Verifier:
         self._numbers = itertools.count(1)
         self._can_write = False  # whether a written value could be read back
         self._silent: dict[str, SilentNode] = {}
-        self.probe = next((probe for probe in PROBES if probe.workload in served), None)
+        self.probe = probe_for(served)
 
     async def all(self) -> AsyncIterator[Finding]:
         """Run each check that applies to the system, and yield its finding."""
         if self.probe is None:
-            yield Finding("the adapter can write and read", "unknown", f"none of {_names(PROBES)} is served")
+            yield await self._check_connect()
+            if self._cluster.machines.service.has_leader:
+                yield await self._check_leaders()
             return
         without_writes = (self._check_reads, self._check_leaders)
         for check in self._applicable_checks():
@@ -300,6 +334,15 @@ class Verifier:
 
     # -- the checks -----------------------------------------------------------------------------------------------
 
+    async def _check_connect(self) -> Finding:
+        """Without a probe, at least open a connection."""
+        what = "`connect` reaches a node"
+        client = await self._open(await self._leader_first(), "register")  # it performs no operation of that
+        answer = await self._retry(client, CONNECT, "", None)
+        if answer.type == "ok":
+            return Finding(what, "ok")
+        return Finding(what, "wrong", f"it ended with {_describe(answer)}", may_be_server=True)
+
     async def _check_reads(self, probe: Probe) -> Finding:
         what = "a read returns the value that was written"
         client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
@@ -350,7 +393,7 @@ class Verifier:
         why = f"without a fault, every follower logged a line like {mask(matches[0][0])!r:.160}"
         return Finding(what, "wrong", f"{why}; match only the start of a transfer from another node")
 
-    async def _check_leaders(self, _probe: Probe) -> Finding:
+    async def _check_leaders(self, _probe: Probe | None = None) -> Finding:
         what, deadline = "`leads` identifies the leader", _now_s() + RETRY_S
         leading: list[str] = []
         while not leading and _now_s() < deadline:
@@ -728,7 +771,11 @@ class Verifier:
         if (count := len(self._cluster.client_nodes)) == 1:
             return Finding(what, "skipped", "there is only one node")
         if count < 3:
-            return Finding(what, "unknown", "this needs three nodes; add --nodes 3")
+            if len(self._cluster.nodes) < 3 and has_free_size(self._cluster.machines.plan.config):
+                return Finding(what, "unknown", "this needs three nodes; add --nodes 3")
+            return Finding(
+                what, "skipped", "this needs three nodes that serve clients, and the system has two"
+            )
         if isolated is None:
             return Finding(what, "skipped", ONE_READER)
         client = await self._open(others, probe.workload)
@@ -773,7 +820,3 @@ def _on_key(operation: tuple[str, Any], key: str) -> tuple[str, str, Any]:
 
 def _describe(answer: Answer) -> str:
     return repr(answer.value) if answer.type == "ok" else f"{answer.type} ({answer.error})"
-
-
-def _names(probes: Sequence[Probe]) -> str:
-    return " and ".join(probe.workload for probe in probes)

@@ -10,11 +10,12 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.checkers.verdict.text import one_line, one_message
+from splitbrain.checkers.verdict.text import one_line, one_message, shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.campaign import pool
+from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.config.paths import from_here
@@ -25,7 +26,6 @@ from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record import left_behind
 from splitbrain.harness.record.files import command, try_lock
-from splitbrain.harness.verdict import reach
 
 # GitHub Actions names a file in this variable, and shows what is appended to it.
 JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"
@@ -131,25 +131,37 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
     artifacts, failures = from_here(config.artifacts), from_here(config.failures)
     print_line(one_line(f"reports are in {artifacts}; saved failures are in {failures}"))
     console.print_verdict(result.valid, reports.totals(result))
-    print_line(*map(one_line, _next_steps(result, config)))
+    print_line(*map(one_line, _next_steps(result, args)))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
 
 
-def _next_steps(result: Night, config: Settings) -> list[str]:
+def _next_steps(result: Night, args: argparse.Namespace) -> list[str]:
     for finding in plain_text.deciding_failures(result):
         if finding.saved is not None:
             return [f"next, replay a failure: {command('replay', from_here(finding.saved.directory))}"]
-    if any(finding.state == "not-reproduced" and finding.accepted is None for finding in result.findings):
-        return ["next, run the remaining trials of the saved failures: splitbrain confirm"]
+    for finding in result.findings:
+        if finding.state == "not-reproduced" and finding.accepted is None and finding.saved is not None:
+            confirm = command("confirm", from_here(finding.saved.directory))
+            return [f"next, run the remaining trials of a saved failure: {confirm}"]
+
+    jobs = [] if args.jobs is None else ["--jobs", str(args.jobs)]
+    budget = [] if args.budget is None else ["--budget", args.budget]
+    this_night = ["splitbrain", "nightly", *result.arguments, *jobs]
+    again = shell_command(*this_night, *budget)
     if result.valid != "valid":
-        return ["next, fix the cause that is reported above, and run again"]
+        return [f"next, fix the cause that is reported above, and run again: {again}"]
     if any(campaign.missing_checks for campaign in result.campaigns):
-        return ["next, run again or raise the budget: the missing basic checks come before further seeds"]
-    if len(result.campaigns) == 1 and (figures := result.campaigns[0].tally.exercise).profile:
-        return reach.next_steps(figures, "run more nights, or raise the budget")
-    return [f"next, read in {from_here(config.artifacts) / reports.SUMMARY} how to test more"]
+        return [f"next, run the missing basic checks, which come before further seeds: {again}"]
+
+    # Each night draws new seeds. The gaps are those of the first suite that has any: one on real servers.
+    for campaign in result.campaigns:
+        if campaign.tally.exercise.profile:
+            suite, file = campaign.suite, args.settings or settings.default_file()
+            origin = next_steps.Origin(suite.config, suite.explicit, file, options=jobs).without(["store"])
+            return next_steps.after_pass(campaign.tally.exercise, origin, "test more seeds", again)
+    return [f"next, test more seeds: {again}"]
 
 
 def _prune_runs(result: Night, config: Settings) -> None:

@@ -8,15 +8,18 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
 from rich.markup import escape
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters import left_running
+from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine, RunProgress
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.config import flags
+from splitbrain.harness.config.obstacles import omit
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import EXIT_CODES, Valid
 from splitbrain.harness.plan import Plan, timing_of
@@ -25,7 +28,7 @@ from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import CrashInMeasurementError, Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.prepare import CONCURRENCY_ONLY, Prepared, prepare
-from splitbrain.harness.verdict import exercise, reach, report
+from splitbrain.harness.verdict import exercise, report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
 EXAMPLES = """\
@@ -37,6 +40,10 @@ examples:
   splitbrain run --system mydb.py:MyDb --cluster compose --file compose.yaml
       test your own containers through your adapter; see docs/own-system.md
 """
+#: As flags, these would keep a sweep from some of its kinds of run.
+SETTINGS_OF_ONE_RUN = (
+    "faults", "fault_interval_s", "fault_intensity", "fault_length_s", "require_effect", "time_limit_s", "rate_hz",
+)  # fmt: skip
 RERUN_CHARS_MAX = 110  # in the one-screen summary; a longer rerun command appears only in report.txt
 
 
@@ -75,7 +82,11 @@ def main(args: argparse.Namespace) -> int:
             execution = execution.explained(prepared.choices(plan.seed))
             nodes.is_kept = execution.results.verdict == "invalid"
         print_summary(
-            execution, console, is_verbose=args.verbose, is_seed_random=prepared.config.seed is None
+            execution,
+            console,
+            is_verbose=args.verbose,
+            is_seed_random=prepared.config.seed is None,
+            origin=next_steps.Origin(prepared.config, prepared.explicit, args.config),
         )
         if nodes.lines:
             console.print_plain(*nodes.lines)
@@ -160,16 +171,21 @@ def add_verbose_flag(parser: argparse.ArgumentParser, *, shows_sources: bool = F
 
 
 def print_summary(
-    execution: Execution, console: Console, *, is_verbose: bool = False, is_seed_random: bool = False
+    execution: Execution,
+    console: Console,
+    *,
+    is_verbose: bool = False,
+    is_seed_random: bool = False,
+    origin: next_steps.Origin | None = None,
 ) -> None:
-    """Print the evidence and the conclusion of a run."""
+    """Print the evidence and the conclusion of a run. With an `origin`, a pass on real servers has next steps."""
     margin = [] if execution.results.verdict == "valid" and not is_verbose else [""]
     console.print_plain(*margin, *summary.evidence(execution, is_verbose=is_verbose), *margin)
     results, figures, steps = execution.results, exercise.of_checks(execution.checks), []
     if results.failure is not None:
         steps = [f"{name} it: {files.command(name, results.run_dir)}" for name in ("replay", "shrink")]
-    elif results.verdict == "valid" and figures and figures.profile:
-        steps = reach.next_steps(figures, "run `splitbrain sweep` on this system, with its default faults")
+    elif results.verdict == "valid" and figures and figures.profile and origin:
+        steps = _steps_after_pass(figures, origin)
     print_conclusion(
         execution,
         console,
@@ -180,11 +196,21 @@ def print_summary(
     )
 
 
+def _steps_after_pass(figures: exercise.Exercise, origin: next_steps.Origin) -> list[str]:
+    """Propose a sweep that chooses its own faults and load, except what the user's file has fixed."""
+    if not origin.config.cluster_kind.is_external:  # there, a sweep has only the faults that it is given
+        in_file = origin.names_in_file()
+        origin = origin.without([name for name in SETTINGS_OF_ONE_RUN if name not in in_file])
+        if "faults" in in_file:
+            figures = replace(figures, narrowing=omit("`faults` is set", "--fault"))
+    return next_steps.after_pass(figures, origin, "look for bugs", origin.sweep_command())
+
+
 def print_conclusion(
     execution: Execution,
     console: Console,
     verdict: Valid,
-    next_steps: Sequence[str],
+    steps: Sequence[str],
     *,
     is_verbose: bool,
     is_seed_random: bool = False,
@@ -210,10 +236,8 @@ def print_conclusion(
         )
     rerun = report.rerun_lines(results)
     if results.failure is not None:
-        next_steps = [f"read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it", *next_steps]
+        steps = [f"read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it", *steps]
         rerun = [line for line in rerun if is_verbose or len(line) <= RERUN_CHARS_MAX]
-    console.print_plain(
-        *rerun, f"stored in {one_line(run_dir)}", *(f"  {one_line(step)}" for step in next_steps)
-    )
+    console.print_plain(*rerun, f"stored in {one_line(run_dir)}", *(f"  {one_line(step)}" for step in steps))
     seed_origin = "random " if is_seed_random else ""
     console.print(f"this run used {seed_origin}[bold]seed {results.seed}[/]", highlight=False)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import dataclasses
 import functools
 import json
 import os
@@ -24,6 +25,7 @@ from splitbrain.checkers.verdict.text import one_line, shell_command
 from splitbrain.harness.campaign import pool, results_file
 from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
+from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.config import Config, Resolved, flags, overlay, read_toml, seconds
@@ -41,7 +43,6 @@ from splitbrain.harness.subjects.base import Result, Task, result_of
 from splitbrain.harness.subjects.cluster import measurement_as_task
 from splitbrain.harness.subjects.code_version import PlanCode
 from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
-from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.checks import Check
 
 EXAMPLES = """\
@@ -234,12 +235,31 @@ def _next_steps(
         return [f"interrupted; resume with: {shell_command(*resume_command)}"]
     if run_dir := display.first_stored_failure():
         return [f"next, shrink the failure: {files.command('shrink', run_dir)}"]
+    origin, first, last = _origin(file.header, args, until_s), file.header.first, file.header.last
     if tally.valid != "valid":
-        return ["next, fix the cause that is reported above, and sweep again"]
-    first, last = file.header.first, file.header.last
+        same_seeds = origin if until_s else dataclasses.replace(origin, length=("--seeds", f"{first}:{last}"))
+        return [f"next, fix the cause that is reported above, and sweep again: {same_seeds.sweep_command()}"]
     if tally.seeds < last - first:
-        return reach.next_steps(tally.exercise, f"test more seeds: {shell_command(*resume_command)}")
-    return reach.next_steps(tally.exercise, f"test more seeds with --seeds {last}:{2 * last - first}")
+        more_seeds = shell_command(*resume_command)
+    else:
+        next_seeds = dataclasses.replace(origin, length=("--seeds", f"{last}:{2 * last - first}"))
+        more_seeds = next_seeds.sweep_command()
+    return next_steps.after_pass(tally.exercise, origin, "test more seeds", more_seeds)
+
+
+def _origin(header: Header, args: argparse.Namespace, until_s: float | None) -> next_steps.Origin:
+    """Describe the sweep by its results file, since a resumed one has no settings among its arguments."""
+    switches = {"search": [], "swarm": ["--swarm"], "none": ["--as-stated"]}[header.prepared.variation]
+    options = []
+    for source in header.accept:
+        if args.config is None or source != str(args.config.resolve()):
+            options += ["--accept", source]
+    if args.dask:
+        options += ["--dask", args.dask]
+    if args.jobs is not None:
+        options += ["--jobs", str(args.jobs)]
+    length = ("--budget", f"{until_s:g}s") if until_s else next_steps.BUDGET
+    return next_steps.Origin(header.config, header.explicit, args.config, switches, options, length)
 
 
 def _stored_until_s(header: Header, console: Console) -> float | None:
@@ -422,7 +442,7 @@ class _Sweep:
                 calibrated.set_exception(error)
 
         self._run((), NO_FAULTS_CHECK, calibrate_once if has_spare_core else None)
-        if not self._campaign.stops_at_failure:
+        if not (self._campaign.stops_at_failure or self._campaign.tally.checker_error):
             calibrate_once()
             prepared = calibrated.result()
             self._file.update_header(config=prepared.config, fit=prepared.fit, needs_calibration=False)

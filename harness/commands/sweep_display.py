@@ -19,6 +19,7 @@ from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.errors import JSON_VALID
 from splitbrain.harness.record import files
 from splitbrain.harness.record.results import find_results
+from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.subjects.base import Result
@@ -102,13 +103,17 @@ class SweepDisplay:
         if first.valid == "unknown":
             run = f"the check {first.basic_check}" if first.basic_check else f"seed {first.seed}"
             yield f"    why {run} is unknown: {one_line(first.reason)}"
+            if not first.is_failure:  # the cause of a crash comes with its timeline
+                yield from (f"      {truncate(one_line(line), LINE_CHARS)}" for line in first.further_reasons)
         has_rule = (
             group.basic_checks and first.valid == "invalid" and not self._is_verbose
         )  # else in the checklist
         if has_rule and (rule := self.tally.checklist.entry(group.basic_checks[0]).rule):
             yield f"    the rule under test: {rule}"
-        if has_timeline and group.run_dir is not None:
-            yield from _timeline(Path(group.run_dir), Signature.parse(first.signature))
+        if group.run_dir is not None:
+            yield from _evidence(
+                Path(group.run_dir), Signature.parse(first.signature), has_timeline=has_timeline
+            )
         # With a stored run, the long command of a seed is rarely needed.
         if first.command and (self._is_verbose or group.run_dir is None):
             yield f"    to rerun this {'check' if first.basic_check else 'seed'}: {first.command}"
@@ -210,17 +215,22 @@ class SweepDisplay:
         return f"; about {minutes} minutes left" if minutes > 1 else ""
 
 
-def _timeline(run_dir: Path, signature: Signature) -> list[str]:
-    """Return the events from the cause of a stored failure to its symptom."""
+def _evidence(run_dir: Path, signature: Signature, *, has_timeline: bool) -> list[str]:
+    """Return what is wrong in a stored run, as `run` says it, and the events from the cause to the symptom."""
     results = find_results(run_dir)
     if results is None or results.failure is None:
         return []
     failure = next(
         filter(signature.names, results.failures or ()), results.failure
     )  # the first may be accepted
-    table = excerpt.read(run_dir, failure, TIMELINE_ROWS)
-    lines = [f"    {failure.reason}", *([] if table.is_trivial else table.lines())]
-    return [truncate(one_line(line)) for line in lines if line.strip()]
+    # If operations prove the failure, the table shows them. Otherwise its check has each node's error, and the remedy.
+    causes = [failure.reason]
+    if not failure.operations and (messages := results.details.get(failure.check, {}).get("lines")):
+        causes = first_and_last("\n".join(messages).split("\n"))
+    lines = [truncate(one_line(f"    {cause}"), LINE_CHARS) for cause in causes]
+    if has_timeline and not (table := excerpt.read(run_dir, failure, TIMELINE_ROWS)).is_trivial:
+        lines += [truncate(one_line(line)) for line in table.lines()]
+    return [line for line in lines if line.strip()]
 
 
 def _runs_of(seeds: Sequence[int], basic_checks: Sequence[str] = ()) -> str:

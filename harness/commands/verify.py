@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import inspect
 import json
 import os
 import sys
@@ -28,14 +29,14 @@ from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.commands import check_time
-from splitbrain.harness.commands.adapter_checks import Finding, Verifier
+from splitbrain.harness.commands import check_time, next_steps
+from splitbrain.harness.commands.adapter_checks import WITHOUT_PROBE, Finding, Verifier, probe_for
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.isolation_check import check_isolation
 from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.config import Config, Resolved, availability, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
-from splitbrain.harness.config.obstacles import WITHOUT_FAULTS
+from splitbrain.harness.config.obstacles import PAYLOADS, WITHOUT_FAULTS, WORKLOADS
 from splitbrain.harness.config.resolve import overlay, resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
@@ -44,9 +45,9 @@ from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, store
 from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.systems import adapter_errors
+from splitbrain.harness.systems import adapter_errors, payloads
 from splitbrain.harness.systems.capabilities import Capability, capabilities_of
-from splitbrain.harness.systems.contract import System
+from splitbrain.harness.systems.contract import OPERATIONS, System
 from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import gaps
@@ -110,21 +111,30 @@ def main(args: argparse.Namespace) -> int:
         )
     # A system's contracts are the names of the workloads whose operations it implements.
     workloads = [name for name in system.contracts if name != "causal"]
-    if not workloads:
+    has_own_workload = ":" in suite.config.workload
+    if has_own_workload:  # `init` writes stubs for a built-in one, which the suite does not need
+        workloads = [name for name in workloads if not _has_stubs(adapter, name)]
+    if not (workloads or has_own_workload):
         raise ConfigError(
-            f"the system {system.name} supports no workload; implement the methods that a workload needs, "
-            "see docs/own-system.md"
+            f"the system {system.name} supports no workload; implement the methods that a workload needs, such as "
+            "`read` and `write` (docs/own-system.md), or give the TOML file that names your own workload"
         )
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
     # With a fixed seed, a step that fails on `virtual` fails again.
     # With low thresholds, the nodes log snapshots of their own, which the adapter's patterns must not match.
     thresholds = low_thresholds(config, 0) if sets_attribute(adapter, "snapshot_patterns") else {}
-    tried = config.replace(workload=workloads[0], system_options=thresholds | config.system_options)
+    tried = config.replace(
+        workload=workloads[0] if workloads else suite.config.workload,
+        system_options=thresholds | config.system_options,
+    )
     draft = prepare(Resolved(tried, explicit), "draft", times="ignored")
     plan = draft.plan(seed=0)
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
+    if probe_for(workloads) is None:
+        findings.append(WITHOUT_PROBE)
+        _print_finding(WITHOUT_PROBE, console)
     with _log_directory(Path(config.store), findings) as directory:
         cluster = clusters.make_cluster(plan, system_of(tried), directory)
         cluster.announce_waits(console.print_plain)
@@ -165,8 +175,22 @@ def main(args: argparse.Namespace) -> int:
         node_errors = commonest_exceptions(node.log for node in cluster.machines.nodes.values())
         _print_logged_errors(cluster, findings, console)
     return _conclude(
-        args, config, adapter, _Outcome(findings, node_errors, duration and duration + budget, directory)
+        args,
+        suite,
+        config,
+        adapter,
+        _Outcome(findings, node_errors, duration and duration + budget, directory),
     )
+
+
+def _has_stubs(adapter: System, workload: str) -> bool:
+    """Whether a method of a built-in workload mentions `NotImplementedError`, and nothing else."""
+    for operation in OPERATIONS.get(workload, {}).values():
+        method = getattr(type(adapter), operation.method, None)
+        is_stub = inspect.isfunction(method) and method.__code__.co_names == ("NotImplementedError",)
+        if is_stub and not operation.is_optional:
+            return True
+    return False
 
 
 class _Outcome(NamedTuple):
@@ -178,7 +202,9 @@ class _Outcome(NamedTuple):
     directory: Path
 
 
-def _conclude(args: argparse.Namespace, config: Config, adapter: System, outcome: _Outcome) -> int:
+def _conclude(
+    args: argparse.Namespace, suite: Resolved, config: Config, adapter: System, outcome: _Outcome
+) -> int:
     """Print all that follows the findings, and return the exit code."""
     findings, node_errors, duration, directory = outcome
     console = Console(stderr=args.json)
@@ -201,7 +227,7 @@ def _conclude(args: argparse.Namespace, config: Config, adapter: System, outcome
     if logs:
         console.print_plain(f"the logs of the nodes and the clients are in {logs}")
     if exit_code != EXIT_INVALID:
-        console.print_plain(*_next_steps(args, config, capabilities))
+        console.print_plain(*_next_steps(args, suite, config, capabilities))
     if args.json:
         summary = {
             "system": system_of(config).name,
@@ -278,20 +304,34 @@ def _print_logged_errors(cluster: RealCluster, findings: list[Finding], console:
             console.print_plain(line)
 
 
-def _next_steps(args: argparse.Namespace, config: Config, capabilities: list[Capability]) -> list[str]:
+def _next_steps(
+    args: argparse.Namespace, suite: Resolved, config: Config, capabilities: list[Capability]
+) -> list[str]:
+    served = [name for name in system_of(config).contracts if name != "causal"]
+    tested, given = clusters.with_nodes(suite.config), {"system", "cluster", *suite.explicit}
     if args.system.endswith(".toml"):
-        words = ["nightly", args.system]
+        origin = next_steps.Origin(tested, given, Path(args.system)).without(["store"])
+        only = ["--suite", args.suite] if args.suite else []
+        command = shell_command("splitbrain", "nightly", args.system, *only)
+        if flags.options_of(args).keys() - {"system"}:  # a night takes no such flags
+            command = origin.sweep_command()
     else:
-        given = {"system", "cluster", *flags.options_of(args)}
-        words = ["sweep", *flags.words_of(config, given), "--budget", "5m"]
-    has_faults = not config.cluster_kind.is_external
-    off = {
-        item.subject: item.obstacle
-        for item in capabilities
-        if item.obstacle and (has_faults or item.subject in WITHOUT_FAULTS)
-    }
+        if tested.workload not in served:  # the adapter lacks the methods of the default
+            tested, given = tested.replace(workload=served[0]), {*given, "workload"}
+        origin = next_steps.Origin(tested, given)
+        command = origin.sweep_command()
+
+    off = {}
+    for item in capabilities:
+        needs_faults = item.subject not in WITHOUT_FAULTS
+        if item.obstacle and not (needs_faults and config.cluster_kind.is_external):
+            off[item.subject] = item.obstacle
+    if tested.workload not in payloads.WORKLOADS:
+        off.pop(PAYLOADS, None)
+    if len(served) < 2:
+        off.pop(WORKLOADS, None)
     untested = gaps.gaps_of(Exercise(obstacles=off), is_campaign=True)
-    return gaps.next_steps(untested, f"look for bugs: {shell_command('splitbrain', *words)}")
+    return next_steps.for_gaps(untested, origin, "look for bugs", command)
 
 
 def _print_capabilities(capabilities: list[Capability], console: Console) -> None:

@@ -43,6 +43,7 @@ class Obstacle(msgspec.Struct, frozen=True, omit_defaults=True):
         lines: code to add to the adapter's class. The lines of two obstacles never contradict each other.
         condition: when the advice applies, as a clause that begins with "if".
         subject: the key in `SUBJECTS` of what is missing; set if other tests depend on that subject.
+        gives, omits: the remedy as a change of a sweep's command: the words to add, and the flags to leave out.
     """
 
     cause: Cause
@@ -51,6 +52,8 @@ class Obstacle(msgspec.Struct, frozen=True, omit_defaults=True):
     lines: tuple[str, ...] = ()
     condition: str = ""
     subject: str = ""
+    gives: tuple[str, ...] = ()
+    omits: tuple[str, ...] = ()
 
     @property
     def instruction(self) -> str:
@@ -65,6 +68,14 @@ class Obstacle(msgspec.Struct, frozen=True, omit_defaults=True):
     def without_advice(self) -> Obstacle:
         """Return a copy without the remedy, the lines and their condition."""
         return Obstacle(self.cause, self.reason, subject=self.subject)
+
+    def together_with(self, other: Obstacle | None) -> Obstacle:
+        """Return a copy whose next step also has the flags or the lines that get past another obstacle."""
+        if other is None or not self.gives:
+            return self
+        return msgspec.structs.replace(
+            self, gives=self.gives + other.gives, lines=other.lines, condition=other.condition
+        )
 
     def about(self, subject: str) -> Obstacle:
         """Return a copy with this subject."""
@@ -88,10 +99,20 @@ def setting(reason: str, change: str) -> Obstacle:
     return Obstacle(Cause.SETTING, reason, f"{change} in a separate sweep")
 
 
+def give(reason: str, *words: str) -> Obstacle:
+    """Return the obstacle of a setting that these words of a command change."""
+    return msgspec.structs.replace(setting(reason, f"give {' '.join(words)}"), gives=words)
+
+
+def omit(reason: str, *flags: str) -> Obstacle:
+    """Return the obstacle of flags that the user has given."""
+    return msgspec.structs.replace(setting(reason, f"omit {listed(flags)}"), omits=flags)
+
+
 def other_cluster(reason: str, name: str = "virtual") -> Obstacle:
     """Return an obstacle that the named cluster does not have. It has a remedy only if that cluster works here."""
     if not availability.why_unavailable(name):
-        return Obstacle(Cause.CLUSTER, reason, remedy=f"give --cluster {name} in a separate sweep")
+        return msgspec.structs.replace(give(reason, "--cluster", name), cause=Cause.CLUSTER)
     # "the cluster virtual could help, but it needs Linux ..."
     why_no_remedy = availability.advice_for(name, advice="")
     return Obstacle(Cause.CLUSTER, "; ".join(part for part in (reason, why_no_remedy) if part))
@@ -104,7 +125,7 @@ def no_failpoints() -> Obstacle:
 
 def by_sweep(flag: str = "") -> Obstacle:
     """Return the obstacle to something that a sweep tests by itself, but a single run only if given `flag`."""
-    remedy = "run `splitbrain sweep`"
+    remedy = "sweep this system"
     if flag:
         remedy += f"; a single run takes {flag}"
     return Obstacle(Cause.SEEDS, remedy=remedy)
@@ -113,7 +134,9 @@ def by_sweep(flag: str = "") -> Obstacle:
 TOO_FEW_SEEDS = Obstacle(Cause.SEEDS, "too few seeds ran")
 IF_SURVIVED = "if the system must survive them"  # the `condition` of advice to add faults
 #: A correct system may rely on clocks that are nearly right, so no sweep changes clocks unless it is asked to.
-NO_CLOCK_FAULTS = Obstacle(Cause.SETTING, remedy=f"give --add-fault {CLOCK}", condition=IF_SURVIVED)
+NO_CLOCK_FAULTS = Obstacle(
+    Cause.SETTING, remedy=f"give --add-fault {CLOCK}", condition=IF_SURVIVED, gives=("--add-fault", CLOCK)
+)
 
 #: A key of `SUBJECTS` is a kind of fault, such as "kill"; or a `Situation`, a state that faults bring about; or one of
 #: these names. `SUBJECTS` below says what each means.
@@ -123,6 +146,11 @@ DELETES, SCANS, ATOMIC_SCANS, WATCHED_DELETES = "deletes", "scans", "atomic-scan
 WIPES, WORKLOADS = "wiped-members", "workloads"
 #: The subjects that need no built-in fault.
 WITHOUT_FAULTS = frozenset({DIGESTS, TERMS, DELETES, SCANS, ATOMIC_SCANS, PAYLOADS, REWRITES, WORKLOADS})
+#: The subjects that need several servers with the same data.
+OF_REPLICAS = frozenset({
+    LEADS, DIGESTS, TERMS, QUORUMS, WIPES, Situation.FULL_RESTART, Situation.BARE_MAJORITIES, Situation.MEMBER_REMOVED,
+    Situation.LEADER_TRANSFER, Situation.LEADER_CLOCK,
+})  # fmt: skip
 
 
 class Subject(NamedTuple):

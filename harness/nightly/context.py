@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -36,6 +37,10 @@ Save = Callable[[Night], None]
 
 class _OutOfTimeError(Exception):
     """Ends a batch of runs."""
+
+
+class CheckerError(Exception):
+    """Ends the nightly run, because a checker of the user has failed. The arguments are the lines of that error."""
 
 
 class Display(Protocol):
@@ -122,6 +127,10 @@ class NightContext:
             if is_optional and time.monotonic() > abandon_s:
                 raise _OutOfTimeError
 
+        @functools.cache
+        def accepted_signatures(suite: str) -> tuple[str, ...]:
+            return tuple(self.triage.rules(suite).possible_signatures())
+
         def tasks() -> Iterator[Task]:
             for number, (owner, task) in enumerate(jobs):
                 label = unique_label(task, number)
@@ -130,7 +139,7 @@ class NightContext:
                     task,
                     suite=label,
                     keep=keep or (task.keep and task.config.repeatability != "exact"),
-                    accepted_signatures=tuple(self.triage.rules(task.suite).possible_signatures()),
+                    accepted_signatures=accepted_signatures(task.suite),
                 )
 
         if self.night.has_disagreement:
@@ -150,6 +159,8 @@ class NightContext:
                     self.night.add_problem(result.evidence[0])
                 self.budget.observe(result)
                 yield *in_flight.pop(result.suite), result
+                if result.checker_error:
+                    raise CheckerError(*result.checker_error)
                 self.checkpoint()
 
     def time_at(self, share: float) -> float:

@@ -40,7 +40,7 @@ from splitbrain.harness.errors import ConfigError, RefusedCall, SplitbrainError
 from splitbrain.harness.nightly import relocation, schedule, suite_trials, tested_code
 from splitbrain.harness.nightly.acceptance import difference
 from splitbrain.harness.nightly.backlog import Backlog
-from splitbrain.harness.nightly.context import Display, NightContext, Save, exact_suite
+from splitbrain.harness.nightly.context import CheckerError, Display, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign, Uncovered
 from splitbrain.harness.nightly.recheck import Recheck
@@ -106,6 +106,9 @@ def _perform(
         phases(_NightRunner(context))
     except KeyboardInterrupt:
         night.interrupted = True
+    except CheckerError as error:
+        if not any(campaign.tally.checker_error for campaign in night.campaigns):  # or its suite reports it
+            night.add_problem("\n".join(error.args))
     except Exception as error:  # noqa: BLE001 - our own bug: what was found until then is reported all the same
         last_frame = traceback.extract_tb(error.__traceback__)[-1]
         night.add_problem(

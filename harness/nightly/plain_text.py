@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
-from splitbrain.harness.nightly.reports import LINE_CHARS, WHY_LINES, short_story
+from splitbrain.harness.nightly.reports import WHY_LINES, short_story
 from splitbrain.harness.record.files import PAGE
+from splitbrain.harness.report.summary import LINE_CHARS
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.verdict.signature import describe
 
@@ -75,5 +76,7 @@ def _suite_lines(campaign: SuiteCampaign, *, is_verbose: bool) -> Iterator[str]:
     yield f"suite {campaign.suite.name}: {summary.valid} in {counted(campaign.tally.seeds, 'new seed')}"
     yield from (f"  {line}" for line in summary.lines(is_verbose=is_verbose))
     yield from (f"  {line}" for line in (*campaign.stall_trend(), *campaign.caveats()))
-    for reason, count in list(campaign.unclear.items())[:WHY_LINES]:
-        yield f"  no verdict in {counted(count, 'run')}: {truncate(reason, LINE_CHARS)}"
+    unknown = [group for group in campaign.tally.failures() if group.first.valid == "unknown"]
+    for group in unknown[:WHY_LINES]:
+        yield f"  no verdict in {counted(group.count, 'run')}: {truncate(group.first.reason, LINE_CHARS)}"
+        yield from (f"    {truncate(line, LINE_CHARS)}" for line in group.first.further_reasons)

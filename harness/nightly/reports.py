@@ -41,6 +41,7 @@ from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.record.files import PAGE, STORY, write_atomically
+from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.verdict.signature import describe
@@ -49,7 +50,6 @@ SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nig
 NIGHTS_MAX = 1_000  # files kept in `nights/`
 STORY_LINES = 30  # shown of a timeline
 WHY_LINES = 20  # shown of the checks' output, or of the reasons for unknown verdicts
-LINE_CHARS = 300
 LISTED_MAX = 200  # findings of one state
 PAGE_BYTES = 700_000  # for the findings in the summary; see rule 3
 _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknown": "No verdict"}
@@ -228,7 +228,11 @@ def totals(night: Night) -> str:
     ):
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-    failures = f"Failures: {', '.join(counts)}." if counts else "No failure."
+    # A node that exits may have a good reason, so that alone makes a night unknown, and not invalid.
+    failing = [finding for finding in night.findings if finding.state in FAILING]
+    are_only_exits = failing and all(finding.is_crash for finding in failing)
+    noun = "Unexplained exits of nodes, which may be bugs" if are_only_exits else "Failures"
+    failures = f"{noun}: {', '.join(counts)}." if counts else "No failure."
     missing = sum(len(campaign.missing_checks) for campaign in night.campaigns)
     basics = f" Still missing: {counted(missing, 'basic check')}." if missing else ""
     return f"{failures}{basics} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
@@ -304,7 +308,11 @@ def in_short(story: Sequence[str], lines_max: int = STORY_LINES) -> list[str]:
     if table := _section(story, excerpt.TITLE):
         # A run that was not shrunk has no explanation. The table is then followed by the verdict of its check.
         rest = story[story.index(excerpt.TITLE) + len(table) + 2 :]
-        return [*table, *(_section(rest, "Explanation:") or rest[:1])][:STORY_LINES]
+        if explanation := _section(rest, "Explanation:"):
+            return [*table, *explanation][:STORY_LINES]
+        # The table shows the operations that a checker has cited. Any other check names the cause and the remedy.
+        is_of_checker = bool(rest) and rest[0].startswith("invalid: ")
+        return [*table[:STORY_LINES], *(rest[:1] if is_of_checker else first_and_last(list(rest)))]
     head = lines_max * 3 // 5
     tail = lines_max - head - 2  # two lines go to the "..." and the closing note
     return [
@@ -359,7 +367,7 @@ def _coverage(campaign: SuiteCampaign) -> list[str]:
     config, heading = campaign.suite.config, f"`{campaign.suite.name}`:"
     if not campaign.tally.exercise.profile:
         return [f"{heading} {_escaped('; '.join(lines))}", ""] if lines else []
-    lines.append("each flag above is also a setting of a suite, and a separate sweep is another suite")
+    lines.append("the flags above are those of a sweep; a suite takes them as settings (docs/settings.md)")
     heading += f" workload {_code_span(short(config.workload))} on cluster `{config.cluster}`"
     return [heading, "", *(f"{'  ' * line.startswith(' ')}- {_escaped(line.strip())}" for line in lines), ""]
 

@@ -14,17 +14,21 @@ from msgspec.structs import replace
 
 from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.config.system_profiles import APPLICATION
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.plan import timing_of
+from splitbrain.harness.plan.model import profile_of
 from splitbrain.harness.plan.run_table import FULL_RUNS
 from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import Prepared
 
 SHORT_S = 5.0  # the time limit of a short run outside the simulator
-#: A virtual suite begins with so many short runs. Their failures are much cheaper to shrink, measure and confirm.
+#: A virtual suite of an application begins with so many full runs. Only those take each service away for long.
+FIRST_FULL_RUNS = 2
+#: One of a fixed primary begins with so many short runs. Their failures are cheaper to shrink, measure and confirm.
 FIRST_SHORT_RUNS = 4
 LONG_EVERY = 8  # every eighth run of a suite has the suite's full time limit
 
@@ -85,9 +89,13 @@ def _seeds(suite: Suite, root_seed: int, runs_max: int | None, backlog: Backlog)
     drawn = (int(stream.random() * SEED_MAX) for _ in itertools.count())
     if not suite.config.cluster_kind.is_simulated:
         kinds = {kind.name: kind for kind in task_of(suite, is_long=False).prepared.kinds() if kind.share}
+        full = kinds.get(FULL_RUNS.name)
+        is_application = profile_of(suite.config).name == APPLICATION.name
+        if full and is_application:
+            yield from (full.seed_near(seed) for seed in itertools.islice(drawn, FIRST_FULL_RUNS))
         for name in backlog.missed_kinds(suite.name, kinds, root_seed):
             yield kinds[name].seed_near(next(drawn))
-        if runs_max is None and suite.config.cluster_kind.is_traced and (full := kinds.get(FULL_RUNS.name)):
+        if full and not is_application and runs_max is None:
             # A short run follows each full one.
             yield from (seed + full.has(seed) for seed in itertools.islice(drawn, FIRST_SHORT_RUNS))
     yield from drawn

@@ -11,7 +11,7 @@ from functools import partial
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config, obstacles
 from splitbrain.harness.config.choices import Choices
-from splitbrain.harness.config.obstacles import Obstacle, lack, setting
+from splitbrain.harness.config.obstacles import Obstacle, give, lack
 from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import APPLICATION
@@ -109,7 +109,7 @@ def why_no_majority(config: Config) -> Obstacle | None:
     if config.nodes >= 3:
         return None
     reason = "there are fewer than 3 nodes"
-    return setting(reason, "give --nodes 3") if has_free_size(config) else lack(reason)
+    return give(reason, "--nodes", "3") if has_free_size(config) else lack(reason)
 
 
 def has_free_size(config: Config) -> bool:

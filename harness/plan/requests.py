@@ -21,7 +21,7 @@ from splitbrain.checkers.history import SCAN
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
-from splitbrain.harness.config.obstacles import Cause, Obstacle, setting
+from splitbrain.harness.config.obstacles import Cause, Obstacle, give, omit
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.plan.replication import has_rare_operations
 from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN
@@ -88,19 +88,19 @@ def propose_operations(choices: Choices, *, needs_early_keys: bool = False) -> N
 
 def why_not_sent(config: Config, f: str) -> Obstacle | None:
     """Return why a sweep leaves one of `OPTIONAL_OPERATIONS` out of a run."""
-    system, switch = system_of(config), f"give --option {f}=true"
-    optional = partial(Obstacle, Cause.SETTING, remedy=switch)
+    system, switch = system_of(config), ("--option", f"{f}=true")
+    optional = partial(Obstacle, Cause.SETTING, remedy=f"give {' '.join(switch)}", gives=switch)
     obstacles = (
-        (config.workload_options.get(f) is False, setting(f"the workload's option `{f}` is false", switch)),
+        (config.workload_options.get(f) is False, give(f"the workload's option `{f}` is false", *switch)),
         (
             config.cluster_kind.is_external and costs_foreign_keys(system.adapter, f),
             optional(condition="if the server can bear that each walks all its keys"),
         ),
         (config.checkers, optional(condition="if your checkers understand them")),
-        (config.online or config.with_log, setting("", "remove --online and --with-log")),
+        (config.online or config.with_log, omit("", "--online", "--with-log")),
         (
             f == "delete" and system.reuses_versions and workloads.settings_of(config).get("cas"),
-            setting("the adapter sets `reuses_versions`", "give --option cas=false"),
+            give("the adapter sets `reuses_versions`", "--option", "cas=false"),
         ),
     )
     by_settings = next((obstacle for applies, obstacle in obstacles if applies), None)

@@ -23,7 +23,7 @@ from typing import Any
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
-from splitbrain.harness.config.obstacles import Obstacle, setting
+from splitbrain.harness.config.obstacles import Obstacle, give
 from splitbrain.harness.config.requirements import with_added_faults
 from splitbrain.harness.config.situations import OPENING_SEEDS
 from splitbrain.harness.plan import option_values, replication, requests, run_table, search, storage
@@ -86,11 +86,7 @@ def basic_checks_of(sweep: Sweep) -> list[RunKind]:
     kinds = []
     for row in run_table.BASIC_CHECKS:
         if not _has_one_kind(sweep.config) and row.concerns(sweep):
-            why = (
-                None
-                if sweep.config.basic_checks
-                else setting("`basic_checks` is off", "omit --no-basic-checks")
-            )
+            why = None if sweep.config.basic_checks else give("`basic_checks` is off", "--basic-checks")
             why = (
                 why
                 or row.why_skipped(sweep)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
-from splitbrain.harness.config.obstacles import Obstacle, other_cluster, setting
+from splitbrain.harness.config.obstacles import Obstacle, give, other_cluster
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
 from splitbrain.harness.plan import replication
@@ -71,6 +71,9 @@ INSERT_LOAD, INSERT_OPTIONS = {"keys": 1, "ops_per_key": 5}, {"reads": 70, "cas"
 #: A compaction needs overwritten and deleted data to work on.
 MAINTENANCE_OPTIONS = {"reads": 30, "cas": False}
 NEW_SITES = "failpoint-new"
+OWN_CODE_SHARE = (
+    0.8  # of an application's runs with failpoints, those that spare the services that it does not build
+)
 REPLICAS = 3  # in a run with failpoints, if the sweep may choose
 VIRTUAL_RATE_HZ_MIN = 10.0
 SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts
@@ -252,7 +255,10 @@ def for_seed(focus: StorageFocus, sweep: Sweep, choices: Choices, seed: int) -> 
             add_harmless_faults(choices, sweep)
     elif not sweep.why_no_failpoints():
         _propose_light_load(focus, choices, streams)
-        choices.propose(choices.by_kind, faults=_failpoint_faults(choices.config, focus))
+        faults = _failpoint_faults(choices.config, focus)
+        if sweep.has_dependent_roles() and not focus.disk_fault:  # the disks that matter are the database's
+            faults = _aimed_at_own_code(faults, sweep.own_nodes(sweep.config), streams)
+        choices.propose(choices.by_kind, faults=faults)
     elif not sweep.has_dependent_roles():  # services need a full run to recover from the user's faults
         _propose_light_load(focus, choices, streams)
 
@@ -272,9 +278,7 @@ def why_no_disk_fault(name: str, sweep: Sweep) -> Obstacle | None:
     why = other_cluster("the nodes get no FUSE disks")
     if why.remedy or sweep.why_not_runnable(with_fault):
         return why
-    return setting(
-        "without FUSE, only named disk faults are injected", f"give --fault {TIMED_DISK_FAULTS[name]}"
-    )
+    return give("without FUSE, only named disk faults are injected", "--fault", TIMED_DISK_FAULTS[name])
 
 
 def _why_faults_are_fixed(sweep: Sweep) -> Obstacle | None:
@@ -333,6 +337,23 @@ def _failpoint_faults(config: Config, focus: StorageFocus) -> tuple[str, ...]:
     if catalogue_of(config)[NEW_SITES] is kind(NEW_SITES) and not focus.disk_fault:
         others.append(NEW_SITES)
     return (failpoint, *others)
+
+
+def _aimed_at_own_code(
+    faults: tuple[str, ...], own_nodes: Sequence[str], streams: Streams
+) -> tuple[str, ...]:
+    """Aim the failpoints of most seeds at the user's own services. A database has more sites, and would get most."""
+    if not own_nodes or streams.stream("search/own_code").random() >= OWN_CODE_SHARE:
+        return faults
+    aimed = []
+    for name in faults:
+        if name == "failpoint-rare":  # it needs changes of files, which a service may never make
+            aimed.append(f"failpoint:{'+'.join(own_nodes)}")
+        elif name in ("failpoint", NEW_SITES):
+            aimed.append(f"{name}:{'+'.join(own_nodes)}")
+        else:
+            aimed.append(name)
+    return tuple(aimed)
 
 
 def add_harmless_faults(choices: Choices, sweep: Sweep) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.config import Config, obstacles
 from splitbrain.harness.config.choices import Choices
-from splitbrain.harness.config.obstacles import Cause, Obstacle, lack, other_cluster, setting
+from splitbrain.harness.config.obstacles import Cause, Obstacle, lack, omit, other_cluster
 from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds, with_added_faults
 from splitbrain.harness.config.system_profiles import CLOCK, POWER_LOSS
 from splitbrain.harness.config.table import SETTINGS
@@ -36,6 +36,7 @@ class Sweep:
         can_inject_disk_faults: whether this machine can inject those of a configuration.
         why_not_runnable: why this machine cannot inject the faults of a configuration.
         reasons: those of the settings that were fitted to the system.
+        own_nodes: the nodes of an application that run the user's own code, if others do not.
     """
 
     config: Config
@@ -43,6 +44,7 @@ class Sweep:
     can_inject_disk_faults: Callable[[Config], bool] = lambda _config: True
     why_not_runnable: Callable[[Config], Obstacle | None] = lambda _config: None
     reasons: Mapping[str, str] = field(default_factory=dict)
+    own_nodes: Callable[[Config], Sequence[str]] = lambda _config: ()
 
     def choices(self, kind: str) -> Choices:
         """Return the settings from which a run of this kind starts."""
@@ -107,7 +109,7 @@ class Sweep:
         """Name the first of these settings that the user has chosen."""
         for name in names:
             if getattr(self.config, name) if name in _SWITCHES else name in self.explicit:
-                return setting(f"`{name}` is set", f"omit {SETTINGS[name].flag}")
+                return omit(f"`{name}` is set", SETTINGS[name].flag)
         return None
 
     def why_not_allowed(self, family: str) -> Obstacle | None:
@@ -131,7 +133,7 @@ class Sweep:
         if family in families:
             return None
         if "faults" in self.explicit:
-            return setting(f"`faults` is set, and has no {family} of any node", "omit --fault")
+            return omit(f"`faults` is set, and has no {family} of any node", "--fault")
         return lack(f"the fault {family} does not apply to the system")
 
     def why_no_failover(self) -> Obstacle | None:

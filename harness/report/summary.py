@@ -17,7 +17,7 @@ CHECK_LINES_MAX = 7  # shown of a check that names no operation, so that its own
 REMARKS_MAX = 3  # lines about other checks
 EXACTNESS_LINES_MAX = 5  # about whether a second run had the same history
 TABLE_ROWS_MIN = 4  # of the events from cause to symptom
-LINE_CHARS = 300
+LINE_CHARS = 1_000  # a line may quote a server's error, and end with the remedy
 MORE_NOTES = " (more in report.txt)"
 
 
@@ -44,7 +44,7 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     deciding = next(check for check in execution.checks if check.name == failure.check)
     lines = _lines(deciding)
     # If operations prove the failure, the table shows them, so the verdict and the reason suffice here.
-    head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else _first_and_last(lines)
+    head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else first_and_last(lines)
     facts = execution.results.facts
     repeatability = [
         *report.exactness(facts)[:EXACTNESS_LINES_MAX],
@@ -64,7 +64,7 @@ def _lines(check: Check) -> list[str]:
     return [line for message in report.check_lines(check, has_timeline=True) for line in message.split("\n")]
 
 
-def _first_and_last(lines: list[str]) -> list[str]:
+def first_and_last(lines: list[str]) -> list[str]:
     """Shorten the lines of a check. A panic has its message at the start, and a traceback or a trace at the end."""
     half = CHECK_LINES_MAX // 2
     return lines if len(lines) <= CHECK_LINES_MAX else [*lines[:half], "  ...", *lines[-half:]]

@@ -267,7 +267,7 @@ class _Calibration:
         config, cluster = self._plan.config, self._cluster
         failover_s, restart_s = config.failover_s, config.restart_s
         cluster.subscribe(lambda _event: None)  # leaders are recorded only if there is a listener
-        with waiting(self._log, "the nodes to start and to elect a leader"):
+        with waiting(self._log, "the nodes to start and to become ready"):
             await cluster.open()
         try:
             if self._rate_hz:

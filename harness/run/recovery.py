@@ -262,7 +262,9 @@ class FinalPhase:
         if mistake := adapter_errors.find(problem):
             _record_mistake(self._run, "the final state", mistake)
         elif problem:
-            record.add_problems(problem, code="not-settled")
+            # More time would not help a node that cannot restart, and its exits are reported anyway.
+            if not any(node_exit.is_violation for node_exit in self._run.cluster.exits()):
+                record.add_problems(problem, code="not-settled")
         else:
             record.settled_index = len(self._run.recorder.ops)
         # Unless the adapter confirmed that the system had settled, the verdict relies on the settle time.

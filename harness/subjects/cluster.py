@@ -25,7 +25,7 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.config.deadline import Deadline
 from splitbrain.harness.config.obstacles import (
     TOO_FEW_SEEDS,
-    setting,
+    omit,
 )
 from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import (
@@ -331,9 +331,9 @@ def _with_kinds(result: Result, task: Task) -> Result:
         skipped = {kind.name: kind.why_skipped or TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds}
         narrowing = sweep.why_chosen(*NARROWING_SETTINGS)
     elif task.prepared.variation == "swarm":
-        narrowing = setting("--swarm is given", "omit --swarm")
+        narrowing = omit("--swarm is given", "--swarm")
     else:
-        narrowing = setting("all seeds have the same settings", "omit --as-stated")
+        narrowing = omit("all seeds have the same settings", "--as-stated")
     changes: dict[str, Any] = {
         "kinds": seeds,
         "skipped": skipped,

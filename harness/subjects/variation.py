@@ -12,6 +12,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.obstacles import Cause, Obstacle
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.live.site_guide import kind_at_site
 from splitbrain.nemesis.site_filter import RANDOM_PLACES, SiteFilter
@@ -22,7 +23,20 @@ NARROWING_SETTINGS = ("faults", "require_effect", "upgrade_to", "fault_length_s"
 
 def sweep_of(config: Config, explicit: Collection[str], reasons: Mapping[str, str]) -> Sweep:
     """Return a sweep on this machine."""
-    return Sweep(config, explicit, _can_inject_disk_faults, why_not_runnable, reasons)
+    return Sweep(config, explicit, _can_inject_disk_faults, why_not_runnable, reasons, _built_nodes)
+
+
+def _built_nodes(config: Config) -> list[str]:
+    """Return the nodes whose images the Compose file builds, other than spared ones; none if it builds all."""
+    if not config.compose_file:
+        return []
+    from splitbrain.harness.clusters.compose.project import deployment_of  # noqa: PLC0415 - only with a Compose file
+
+    layout, services = layout_of(config), deployment_of(*config.compose_files).nodes
+    spared = {node for name in config.spared for node in layout.select(name)}
+    targets = [node for node in layout.roles if node in services and node not in spared]
+    built = [node for node in targets if services[node].container.is_built]
+    return built if built != targets else []
 
 
 def _can_inject_disk_faults(config: Config) -> bool:

@@ -203,7 +203,9 @@ def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
         if not applies or any(isinstance(fault, fault_types) for fault in injected):
             continue
         if name in (CLOCK, *TIMED_DISK_FAULTS) and (obstacle := _without_shims(config)):
-            untried[name] = obstacle
+            # The other cluster alone may not be enough.
+            further = _by_clock_fault(config) if name == CLOCK else system.obstacle_to(name)
+            untried[name] = obstacle.together_with(further)
         elif name == CLOCK:
             untried[name] = _by_clock_fault(config)
         elif name in TIMED_DISK_FAULTS and name not in system.survives and flag not in config.faults:

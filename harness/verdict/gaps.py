@@ -1,4 +1,4 @@
-"""The one list of what a run or a campaign on real servers has not tested, and the next steps that follow from it.
+"""The one list of what a run or a campaign on real servers has not tested.
 
 A *campaign*, such as a sweep, is many runs, each with its own seed. The *adapter* is the user's class that drives the
 servers. A *gap* is something that was not tested. Most gaps are about a *subject*, an entry of the table `SUBJECTS`.
@@ -9,16 +9,7 @@ Each has an *obstacle*, which says why it was not tested. For example:
     equal replicas   the adapter lacks the method `digests`
     deletes          the adapter lacks the method `delete`
 
-`lines` lists all three. `next_steps` makes two steps of them: run more seeds, and add both methods to the adapter.
-
-An `Obstacle` has these fields:
-    cause          what is needed: more seeds, a setting, a change of the adapter, or another cluster.
-    reason         why, in words.
-    remedy         what the user can do, such as "give --add-fault clock".
-    lines          the code that the user can add to the adapter.
-    instruction    the remedy, or else the advice to add those lines. It is "" if the user can do nothing.
-    condition      when that advice applies, such as "if the system must survive them". It is "" if it always does.
-    subject        the key of another subject that this test needs, and that is missing. It is "" if there is none.
+`lines` lists all three. `commands.next_steps` makes two steps of them: run more seeds, and add both methods.
 
 The seeds of a sweep have different patterns of faults, such as "leader-changes". Each pattern is a *kind of run*.
 
@@ -26,7 +17,6 @@ Rules
     1. A subject is listed once. If the subject "power losses" is a gap, then the skipped kind of run "power-losses" is
        not listed too. Neither is any kind of run whose obstacle has "power losses" as its `subject`.
     2. The most valuable gaps come first: code that could not run, then the subjects in the order of `SUBJECTS`.
-    3. The gaps that one instruction closes make one step, at the place of the first.
 """
 
 from __future__ import annotations
@@ -34,9 +24,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from splitbrain.checkers.verdict.words import counted, listed
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.obstacles import (
     REWRITES,
     SUBJECTS,
@@ -44,14 +32,12 @@ from splitbrain.harness.config.obstacles import (
     Cause,
     Obstacle,
     by_sweep,
+    give,
     other_cluster,
-    setting,
 )
 from splitbrain.harness.verdict.exercise import Exercise
 
 _MORE_SEEDS = Obstacle(Cause.SEEDS, remedy="raise the budget, or the number of seeds")
-STEPS_MAX = 3  # the output of a command that found no bug ends with at most so many steps
-SUBJECTS_MAX = 4  # a step names at most so many subjects, and so many lines of an adapter
 _LABELS = {
     Cause.SEEDS: "needs more seeds",
     Cause.SETTING: "needs a setting",
@@ -138,7 +124,10 @@ def _of_skipped_kinds(exercise: Exercise, untested: Sequence[str]) -> Iterator[G
         if kind not in aiming_at_untested and not depends_on_untested:
             kinds_by_obstacle.setdefault(obstacle, []).append(kind)
     for obstacle, kinds in kinds_by_obstacle.items():
-        title = f"{counted(len(kinds), 'more pattern')} of faults"
+        if len(kinds) == 1:
+            title = f"the fault pattern {kinds[0]}"
+        else:
+            title = f"{len(kinds)} fault patterns such as {kinds[0]}"
         yield Gap(title, f"no seed had these patterns of faults: {', '.join(kinds)}", obstacle)
 
 
@@ -154,7 +143,7 @@ def _of_missed_faults(exercise: Exercise) -> Iterator[Gap]:
     missed_count = site_count - crashed_count
     if missed_count > 0:
         yield Gap(
-            f"crashes at {counted(missed_count, 'more system call')}",
+            f"crashes at {counted(missed_count, 'untried place')} in the servers' code",
             f"no node was crashed at {missed_count} of {counted(site_count, 'site')}",
             needs_sweep,
         )
@@ -180,7 +169,7 @@ def _of_unused_workloads(exercise: Exercise) -> Iterator[Gap]:
     if drawn:
         yield Gap(subject.title, f"{subject.description}: {', '.join(drawn)}", by_sweep())
     if on_request:
-        obstacle = setting(reason="", change=f"give --workload {on_request[0]}")
+        obstacle = give("", "--workload", on_request[0])
         yield Gap("another workload", f"{subject.description}: {', '.join(on_request)}", obstacle)
 
 
@@ -215,70 +204,3 @@ def lines(gaps: Sequence[Gap], *, is_campaign: bool) -> list[str]:
     for group in lines_by_label.values():
         text += group
     return text
-
-
-def next_steps(gaps: Sequence[Gap], more_seeds: str) -> list[str]:
-    """Return the last lines of a command that found no bug, at most `STEPS_MAX`.
-
-    The first is always to run more seeds; `more_seeds` is the command's instruction for that. Each further line has one
-    instruction, and the gaps that it closes.
-    """
-    needing_seeds = [gap.title for gap in gaps if gap.obstacle.cause is Cause.SEEDS]
-    named_titles = needing_seeds[:SUBJECTS_MAX]
-    if named_titles:
-        steps = [f"next, to reach {listed(named_titles)}, {more_seeds}"]
-    else:
-        steps = [f"next, {more_seeds}"]
-
-    groups = _group_by_instruction(gaps)[: STEPS_MAX - 1]
-    named_count = len(named_titles)
-    for group in groups:
-        steps.append(_step(group))
-        named_count += len(group)
-
-    omitted_count = len(gaps) - named_count
-    if groups and omitted_count:
-        steps[-1] += f" (--verbose lists {counted(omitted_count, 'more gap')})"
-    return steps
-
-
-def _group_by_instruction(gaps: Sequence[Gap]) -> list[list[Gap]]:
-    """Group the gaps that one instruction closes (rule 3), other than more seeds.
-
-    A gap is left out if its group would get more than `SUBJECTS_MAX` gaps, or lines for the adapter.
-    """
-    groups: dict[Obstacle, list[Gap]] = {}
-    for gap in gaps:
-        if gap.obstacle.cause is Cause.SEEDS or not gap.obstacle.instruction:
-            continue
-        # Only the cause, the remedy and the condition must be equal. So gaps that need different lines in the adapter
-        # share a group.
-        shared_part = replace(gap.obstacle, reason="", lines=(), subject="")
-        group = groups.setdefault(shared_part, [])
-        has_room_for_subject = len(group) < SUBJECTS_MAX
-        has_room_for_lines = len(_adapter_lines([*group, gap])) <= SUBJECTS_MAX
-        if has_room_for_subject and has_room_for_lines:
-            group.append(gap)
-    return [group for group in groups.values() if group]  # a group is empty if none of its gaps had room
-
-
-def _adapter_lines(group: Sequence[Gap]) -> tuple[str, ...]:
-    """Return the lines that the adapter needs to close these gaps, each once."""
-    needed = []
-    for gap in group:
-        for line in gap.obstacle.lines:
-            if line not in needed:
-                needed.append(line)
-    return tuple(needed)
-
-
-def _step(group: Sequence[Gap]) -> str:
-    """Return the next step for gaps that one instruction closes."""
-    obstacle = replace(group[0].obstacle, lines=_adapter_lines(group))
-    titles = [gap.title for gap in group]
-    step = f"next, to test {listed(titles)}, {obstacle.instruction}"
-    if obstacle.lines:
-        step += " to the adapter"
-    if obstacle.condition:  # such as "if the system must survive them"
-        step += f", {obstacle.condition}"
-    return step

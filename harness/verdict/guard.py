@@ -13,6 +13,8 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.verdict.checks import Check
 
 CODE = "checker-error"
+#: A key of `Check.details`: the checker that failed is the user's. No further run starts then.
+IS_MALFUNCTION = "is_malfunction"
 
 
 def guarded(name: str, evaluate: Callable[[], Iterable[Check]]) -> list[Check]:

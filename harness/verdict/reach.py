@@ -52,11 +52,6 @@ def lines(figures: Exercise | None, *, is_campaign: bool = False) -> list[str]:
     return [*_reached(figures), *untested, *(f"note: {hint}" for hint in figures.hints)]
 
 
-def next_steps(figures: Exercise, more_seeds: str) -> list[str]:
-    """Return the lines that end a pass; see `gaps.next_steps`."""
-    return gaps.next_steps(gaps.gaps_of(figures, is_campaign=False) if figures.profile else [], more_seeds)
-
-
 def _reached(figures: Exercise) -> Iterator[str]:
     yield f"profile: {figures.profile}"
     if figures.kinds:

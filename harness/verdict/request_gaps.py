@@ -10,7 +10,7 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.history import SCAN
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config, obstacles
-from splitbrain.harness.config.obstacles import Cause, Obstacle, by_sweep, setting
+from splitbrain.harness.config.obstacles import Cause, Obstacle, by_sweep, give
 from splitbrain.harness.plan.requests import OPTIONAL_OPERATIONS, why_not_sent
 from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.harness.systems.tuning import system_of
@@ -39,7 +39,7 @@ def _obstacle(ops: Sequence[Op], config: Config, f: str) -> Obstacle:
     if config.workload == "register":
         return why_not_sent(config, f) or by_sweep(f"--option {f}=true")
     flag = "--workload register"
-    other_workload = by_sweep(flag) if "register" in system.sweep_workloads else setting("", f"give {flag}")
+    other_workload = by_sweep(flag) if "register" in system.sweep_workloads else give("", *flag.split())
     return system.obstacle_to_operation("register", f) or other_workload
 
 

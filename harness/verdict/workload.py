@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers import Model, Op
 from splitbrain.checkers.judge.catalogue import CheckerCall
-from splitbrain.checkers.plugins.user_checker import is_own
+from splitbrain.checkers.plugins.user_checker import is_malfunction, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.plan.components import Components
 from splitbrain.harness.verdict.checks import Check, merged, unexamined
 from splitbrain.harness.verdict.final_state import first_final_read, verdicts_by_anomaly
-from splitbrain.harness.verdict.guard import crashed, guarded
+from splitbrain.harness.verdict.guard import IS_MALFUNCTION, crashed, guarded
 from splitbrain.harness.verdict.linearizable import check_model, checker_failure, details, judge_run
 from splitbrain.harness.verdict.proofs import find_proof
 
@@ -114,7 +114,10 @@ def check_with(
     try:
         verdict, _ = judge_run(ops, call, confirm=confirm, strict=strict, fields=fields)
         if is_own(call.name):  # the user's own checker
-            return check_of_verdict(ops, call.name, _completed_user_verdict(ops, call, verdict))
+            check = check_of_verdict(ops, call.name, _completed_user_verdict(ops, call, verdict))
+            if is_malfunction(verdict):
+                return replace(check, details=check.details | {IS_MALFUNCTION: True})
+            return check
         check = check_of_verdict(ops, call.name, verdict)
         if verdict.valid != "invalid" or not ops:
             return check

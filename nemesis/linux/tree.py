@@ -18,6 +18,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Collection
 from pathlib import Path
 
 ROUNDS_MAX = 50  # the most scans for new processes
@@ -126,6 +127,30 @@ def _reap(pid: int) -> bool:
     with contextlib.suppress(ChildProcessError):  # its parent is still dying, or has reaped it
         os.waitpid(pid, os.WNOHANG)
     return not exists(pid)
+
+
+def in_session(leader: int) -> list[int]:
+    """Return the processes in the session of a process. They stay in it when that has exited."""
+    pids = []
+    for entry in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if os.getsid(int(entry.name)) == leader:
+                pids.append(int(entry.name))
+    return pids
+
+
+def kill_orphans(leader: int, orphans: Collection[int], timeout_s: float) -> None:
+    """Kill what a process has left in its session, and give process 1 this long to reap it.
+
+    `orphans` is the result of `in_session` at its exit. An ID may have been reused since, but not in that session.
+    """
+    dying = []
+    for pid in set(orphans).intersection(in_session(leader)):
+        dying += members(pid)
+        send(pid, signal.SIGKILL)
+    deadline_s = time.monotonic() + timeout_s
+    while not all(map(_reap, dying)) and time.monotonic() < deadline_s:
+        time.sleep(POLL_S)
 
 
 def exists(pid: int) -> bool:

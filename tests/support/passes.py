@@ -10,7 +10,7 @@ BEFORE_VARYING_TEXT = (
     "longest outage: ",
     "latency with ",
     "confirmed by a probe: ",
-    "next, to reach (?=.*`splitbrain sweep`)",
+    "next, look for bugs, to reach ",
     r"\(outcome unknown\); ",
 )
 

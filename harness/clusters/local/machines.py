@@ -73,6 +73,9 @@ class LocalMachines(Machines):
         super().__init__(plan, service, directory, backend)
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._kills: dict[str, tree.Kill] = {}  # those that have begun
+        self._orphans: dict[
+            str, list[int]
+        ] = {}  # the processes that have outlived each node that exited by itself
         self._net: Netns | None = None
         self._scratch: Path | None = None  # a temporary directory for the shims and their control files
         self._cgroups: Groups | None = None
@@ -125,6 +128,8 @@ class LocalMachines(Machines):
     def remove(self) -> None:
         for process in self._processes.values():
             process.kill()
+        for node in list(self._orphans):
+            self._kill_orphans(node, timeout_s=0)
         self.fuse.close()
         for process in self._processes.values():
             process.wait(KILL_TIMEOUT_S)
@@ -157,7 +162,14 @@ class LocalMachines(Machines):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
-        return describe_exit(self._processes[node].poll())
+        process = self._processes[node]
+        if process.poll() is not None and node not in self._orphans:
+            self._orphans[node] = tree.in_session(process.pid)
+        return describe_exit(process.returncode)
+
+    def _kill_orphans(self, node: str, timeout_s: float) -> None:
+        if orphans := self._orphans.pop(node, None):
+            tree.kill_orphans(self._processes[node].pid, orphans, timeout_s)
 
     async def kill(self, node: str) -> None:
         await self.send_signal(node, signal.SIGKILL)
@@ -172,6 +184,8 @@ class LocalMachines(Machines):
 
     async def start(self, node: str) -> None:
         assert self._net is not None, "the cluster is open"
+        if node in self._orphans:
+            await asyncio.to_thread(self._kill_orphans, node, KILL_TIMEOUT_S)
         data = self._data_of(node)
         argv = self._argv(sys.executable, node, data)
         # setpriv makes the kernel kill the node when the harness exits.
@@ -251,6 +265,9 @@ class LocalMachines(Machines):
 
     async def wipe(self, node: str) -> None:
         await asyncio.to_thread(empty_directory, self._data_of(node))
+
+    def data_directories(self, node: str) -> Mapping[PurePosixPath, Path]:
+        return {PurePosixPath(): self._data_of(node)}
 
     def _data_of(self, node: str) -> Path:
         return (self.directory / "nodes" / node).resolve()

@@ -353,9 +353,9 @@ class RealCluster(RealTarget, OptionalFeatures):
     def exits(self) -> list[NodeExit]:
         lost_ns = self._lost_ns()
         if lost_ns is None:
-            return self.supervisor.exits
+            return self.supervisor.judged_exits()
         # A node may rightly exit when another one vanishes, and no fault of the plan would excuse that.
-        return [node_exit for node_exit in self.supervisor.exits if node_exit.at_ns < lost_ns]
+        return [node_exit for node_exit in self.supervisor.judged_exits() if node_exit.at_ns < lost_ns]
 
     def violations(self) -> None:
         """Return None: the state of a real node is not visible."""

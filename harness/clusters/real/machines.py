@@ -16,7 +16,7 @@ import shutil
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from pathlib import Path, PurePath
+from pathlib import Path, PurePath, PurePosixPath
 from typing import Any, NamedTuple, Protocol
 
 from splitbrain.harness.clusters.deployment import RestartPolicy, ServiceSpec
@@ -244,6 +244,11 @@ class Machines(ABC):
     @abstractmethod
     async def state(self, node: str) -> ProcessState:
         """Return the state of a process that has not ended, according to the operating system."""
+
+    def data_directories(self, node: str) -> Mapping[PurePosixPath, Path]:
+        """Map the node's own name of each directory with its data to that directory, if it is on this machine."""
+        del node
+        return {}
 
     def crash_of(self, node: str) -> CrashStack | None:
         """Return the stack of the crash that ended a node, if this cluster can see it."""

@@ -16,6 +16,9 @@ import asyncio
 import signal
 from collections.abc import Awaitable, Callable
 
+from msgspec.structs import replace
+
+from splitbrain.harness.clusters.real import lock_files
 from splitbrain.harness.clusters.real.assertions import ServerAssertions
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.faults.disks import Disk
@@ -33,6 +36,7 @@ from splitbrain.nemesis.target import HEALTHY_DISK, DiskRule
 
 SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLLS = 3.0, 300
 SUPERVISION_POLL_S = 0.3
+FAILED_STARTS_MIN = 2  # in a row; then even a node with a restart policy counts as unable to restart
 
 
 class Supervisor:
@@ -128,6 +132,9 @@ class Supervisor:
             message += f"\n  {crash.signal} {describe_stack(crash.frames)}"
         was_ever_ready = any(incarnation.was_ready for incarnation in node.incarnations)
         failed_to_come_back = was_ever_ready and not node.incarnations[-1].was_ready
+        if failed_to_come_back and cause == "status":
+            if advice := lock_files.advice(node.latest_output(), machines.data_directories(name)):
+                message += f"\n  {advice}"
         node_exit = NodeExit(
             name,
             len(node.incarnations),
@@ -150,6 +157,25 @@ class Supervisor:
                 self._stopped_by_skew.add(name)
             elif node_exit.excuse == "disk-error":
                 self._stopped_by_disk.add(name)
+
+    def judged_exits(self) -> list[NodeExit]:
+        """Return `exits` as they stand now. Those of a node that its policy restarts in vain are failed restarts.
+
+        That is not known at the first exit, since the next start may succeed.
+        """
+        judged = []
+        for node_exit in self.exits:
+            incarnations = self._nodes[node_exit.node].incarnations
+            ready = [number for number, process in enumerate(incarnations, start=1) if process.was_ready]
+            if (
+                ready
+                and node_exit.incarnation > ready[-1]
+                and len(incarnations) - ready[-1] > FAILED_STARTS_MIN
+            ):
+                judged.append(replace(node_exit, is_failed_restart=True))
+            else:
+                judged.append(node_exit)
+        return judged
 
     def _refused_by_fuse(self, name: str) -> tuple[str, ...]:
         if name not in self._machines.fuse or self._machines.plan.config.cluster_kind.is_traced:

@@ -11,7 +11,7 @@ import contextlib
 import shutil
 import signal
 from collections.abc import Mapping, Sequence
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.bind_mounts import CopiedPaths, size_of
 from splitbrain.harness.clusters.container_spec import SECRETS
@@ -105,6 +105,10 @@ class ContainerMachines(VirtualMachines):
     async def damage_disk(self, node: str, damage: Damage) -> str:
         volumes = self.containers[node].view.volumes.values()
         return inflict(max(volumes, key=size_of, default=self._data_of(node)), damage)
+
+    def data_directories(self, node: str) -> Mapping[PurePosixPath, Path]:
+        view = self.containers[node].view
+        return {PurePosixPath(target): volume for target, volume in view.volumes.items()}
 
     async def wipe(self, node: str) -> None:
         for volume in self.containers[node].view.volumes.values():

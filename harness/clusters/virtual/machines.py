@@ -19,7 +19,7 @@ import signal
 import socket
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 from msgspec.structs import replace
@@ -352,6 +352,9 @@ class VirtualMachines(Machines):
 
     async def wipe(self, node: str) -> None:
         empty_directory(self._data_of(node))
+
+    def data_directories(self, node: str) -> Mapping[PurePosixPath, Path]:
+        return {PurePosixPath(): self._data_of(node)}
 
     def _data_of(self, node: str) -> Path:
         return (self.directory / "nodes" / node).resolve()

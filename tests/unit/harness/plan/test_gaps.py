@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness import cli
 from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.commands import next_steps
+from splitbrain.harness.commands.next_steps import Origin
 from splitbrain.harness.config import DEFAULT_FAULTS, flags, obstacles
 from splitbrain.harness.config.obstacles import Cause, Obstacle
 from splitbrain.harness.errors import ConfigError
@@ -60,6 +62,10 @@ def figures_of(sweep):
 
 def gaps_of(sweep):
     return gaps.gaps_of(figures_of(sweep), is_campaign=True)
+
+
+def steps_of(sweep):
+    return next_steps.after_pass(figures_of(sweep), Origin(sweep.config, sweep.explicit), "go on", "COMMAND")
 
 
 def running(sweep):
@@ -129,8 +135,9 @@ def test_the_released_fields_alone_give_the_same_causes(prepared):
 
 @pytest.mark.parametrize("system", ["raft", "redis", "pysyncobj"])
 def test_a_built_in_system_is_not_asked_for_lines_of_an_adapter(prepared, system):
-    figures = figures_of(prepared(f"--system {system} --nodes 3"))
-    text = "\n".join([*reach.lines(figures), *reach.next_steps(figures, "go on")])
+    sweep = prepared(f"--system {system} --nodes 3")
+    figures = figures_of(sweep)
+    text = "\n".join([*reach.lines(figures), *steps_of(sweep)])
     assert "not tested" in text
     assert not re.search("your adapter|add `", text)
 
@@ -167,21 +174,29 @@ def test_a_gap_has_the_cause_that_the_sweep_gives_it(prepared, words, key, cause
 
 
 def test_a_pass_has_three_steps_which_join_the_gaps_of_one_instruction(prepared):
-    seeds, methods, survives = reach.next_steps(figures_of(prepared()), "go on")
-    assert re.fullmatch("next, to reach partitions, kills, .*, go on", seeds)
+    seeds, methods, survives = steps_of(prepared())
+    assert re.fullmatch("next, go on, to reach partitions, kills, .*: COMMAND", seeds)
     assert all(name in methods for name in ("def digests(", "def delete(", "takes_payloads"))
     assert survives.count("survives = ['power-loss', 'disk-error']") == 1
-    assert "--verbose lists" in survives
+    assert "--verbose lists" in seeds
 
 
-def test_a_gap_with_too_many_lines_for_a_step_is_only_counted():
-    too_many = [f"line {number}" for number in range(gaps.SUBJECTS_MAX + 1)]
+def test_a_gap_with_too_many_lines_for_a_step_is_only_counted(prepared):
+    too_many = [f"line {number}" for number in range(next_steps.SUBJECTS_MAX + 1)]
     long = gaps.Gap("scans", "no scans", obstacles.lack("no methods", *too_many))
-    short = gaps.Gap("kills", "no kills", Obstacle(Cause.SETTING, remedy="omit --fault"))
-    assert gaps.next_steps([long, short], "go on") == [
-        "next, go on",
-        "next, to test kills, omit --fault (--verbose lists 1 more gap)",
+    short = gaps.Gap("kills", "no kills", obstacles.omit("", "--fault"))
+    origin = Origin(prepared("--fault pause").config, ["cluster", "faults"])
+    assert next_steps.for_gaps([long, short], origin, "go on", "COMMAND") == [
+        "next, go on (--verbose lists 1 more gap): COMMAND",
+        "next, to test kills: splitbrain sweep --cluster virtual --budget 5m",
     ]
+
+
+def test_a_command_that_a_sweep_would_reject_is_no_step(prepared):
+    sweep = prepared()
+    gap = gaps.Gap("magic", "no magic", obstacles.give("", "--workload", "magic"))
+    steps = next_steps.for_gaps([gap], Origin(sweep.config, sweep.explicit), "go on", "COMMAND")
+    assert steps == ["next, go on (--verbose lists 1 more gap): COMMAND"]
 
 
 def test_a_run_that_saw_the_obstacle_decides_the_cause():

@@ -1,0 +1,157 @@
+"""Each next step is performed as printed: its command tests the same system, and its gap closes."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("project")]
+
+SERVER = """
+import os, socketserver, sys
+if sys.argv[1] == "stale-lock":
+    if os.path.exists("server.pid"):
+        sys.exit('FATAL: lock file "server.pid" is empty')
+    open("server.pid", "w").close()
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        for line in self.rfile:
+            key, *amount = line.decode().split()
+            with open(key, "a+") as file:
+                file.write("".join(f"{word} " for word in amount))
+                file.seek(0)
+                self.wfile.write(b"%d\\n" % sum(map(int, file.read().split())))
+socketserver.TCPServer.allow_reuse_address = True
+socketserver.ThreadingTCPServer(("", 5000), Handler).serve_forever()
+"""
+ADAPTER = """
+import socket, splitbrain
+from pathlib import Path
+class Base(splitbrain.System):
+    port, restart_s, failover_s, settle_s, ready_timeout_s, bug = 5000, 0.5, 0, 1, 10, "none"
+    programs = [Path(__file__).with_name("server.py")]
+    def start(self, node):
+        return [node.python, "-S", "server.py", self.bug]
+    def connect(self, node, timeout_s):
+        return socket.create_connection((node.address, self.port), timeout_s).makefile("rw")
+    def increase(self, db, key, number):
+        self.count(db, f"{key} {number}")
+    def count(self, db, key):
+        print(key, file=db, flush=True)
+        return int(db.readline())
+class Db(Base):
+    node_count = 1
+class App(Base):
+    system_profile, roles, client_roles, supervised_roles = "application", ["api", "cache"], ["api"], ["api"]
+class Broken:
+    def check(self, history):
+        return [len(op.result) for op in history.operations]
+"""
+SHORT = 'time_limit_s = 8\nrate_hz = 5\ncluster = "virtual"\nworkload = "counter"\n'
+SETTINGS = {
+    "raft": 'system = "raft"\nnodes = 3\ntime_limit_s = 3\n',
+    "Db": f'system = "adapter.py:Db"\n{SHORT}',
+    "App": f'system = "adapter.py:App"\n{SHORT}',
+}
+COMMANDS = {
+    "run": "run --config my.toml --seed 1 --fault pause",
+    "verify": "verify my.toml",
+    "sweep": "sweep --config my.toml --seeds 1 --jobs 1",
+    "nightly": "nightly my.toml --seed 1 --jobs 1",
+}
+#: The simulator has no adapter to verify, and its single runs have no next steps.
+CASES = [
+    pytest.param(system, command, marks=[] if (system, command) == ("Db", "run") else [pytest.mark.long])
+    for system in SETTINGS
+    for command in COMMANDS
+    if system != "raft" or command in ("sweep", "nightly")
+]
+
+
+@pytest.fixture
+def project(tmp_path):
+    (tmp_path / "server.py").write_text(SERVER)
+    (tmp_path / "adapter.py").write_text(ADAPTER)
+
+
+@pytest.fixture
+def perform(cli, tmp_path):
+    return lambda line: cli(*shlex.split(line), cwd=tmp_path)
+
+
+def steps_in(done):
+    return re.findall(r"^ *(next, .*)$", done.stdout, re.MULTILINE)
+
+
+def not_tested(summary):
+    """Return the titles of the gaps that more seeds would not close."""
+    (campaign,) = summary.get("suites", [summary])
+    gaps = (campaign["reach"] or {}).get("not_tested", [])
+    return [gap["subject"] for gap in gaps if gap["cause"] != "seeds"]
+
+
+@pytest.mark.parametrize(("system", "command"), CASES)
+def test_each_step_tests_the_same_system_and_closes_its_gap(perform, tmp_path, system, command):
+    (tmp_path / "my.toml").write_text(f'{SETTINGS[system]}budget = "5m"\nruns = 1\n')
+    done = perform(COMMANDS[command])
+    assert done.returncode == 0, done
+    steps = steps_in(done)
+    assert steps
+
+    for step in steps:
+        advice, _, line = step.partition(": splitbrain ")
+        if edit := re.search(r", add (.*) to the class (\w+) in ([\w.]+)", advice):
+            lines = "".join(f"    {text}\n" for text in re.findall("`(.*?)`", edit[1]))
+            lines = lines.replace('"THRESHOLD": [DEFAULT, LOW]', '"bug": ["none", "other"]')
+            header = f"class {edit[2]}(Base):\n"
+            (tmp_path / edit[3]).write_text(ADAPTER.replace(header, header + lines))
+        assert line or edit, step
+        line = line or COMMANDS["sweep"]
+        if "--budget" in line:  # one seed shows what the sweep can reach
+            line += " --seeds 1 --jobs 1"
+        followed = perform(f"{line} --json")
+        assert followed.returncode in (0, 1, 2), (
+            followed
+        )  # the server never syncs, so a power loss may fail it
+        summary = json.loads(followed.stdout.splitlines()[-1])
+        if line.startswith("sweep"):
+            assert summary["results_file"].endswith(f"-sweep-{system}.jsonl")
+        else:
+            assert [suite["name"] for suite in summary["suites"]] == ["my"]
+        if advice.startswith("next, to test"):
+            assert [title for title in not_tested(summary) if title in advice] == []
+
+
+@pytest.mark.parametrize("command", ["sweep", pytest.param("nightly", marks=pytest.mark.long)])
+def test_an_error_in_the_users_checker_stops_at_once(perform, tmp_path, command):
+    (tmp_path / "my.toml").write_text(
+        f'{SETTINGS["Db"]}checkers = ["adapter.py:Broken"]\nbudget = "5m"\nruns = 4\n'
+    )
+    done = perform(COMMANDS[command].replace("--seeds 1", "--seeds 4"))
+    assert done.returncode == 2
+    assert "return [len(op.result) for op in history.operations]" in done.stdout
+    assert re.search("1 of 4 seeds|Tested 1 new random seed", done.stdout)
+
+
+def test_a_service_that_its_policy_restarts_in_vain_is_invalid_and_gets_its_remedy(perform, tmp_path):
+    kill = {
+        "id": "k",
+        "start_ms": 7000,
+        "stop_ms": 7500,
+        "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]},
+    }
+    (tmp_path / "kill.json").write_text(json.dumps([kill]))
+    (tmp_path / "my.toml").write_text(SETTINGS["App"])
+    done = perform("run --config my.toml --system-option bug=stale-lock --fault-plan kill.json --seed 1")
+    assert done.returncode == 1
+    assert "n1 could not restart" in done.stdout
+    assert '`remove_if_empty = ["server.pid"]`' in done.stdout
+    assert "--settle" not in done.stdout
+
+
+def test_a_sweep_prints_the_remedy_as_a_run_does(perform, tmp_path):
+    (tmp_path / "my.toml").write_text(SETTINGS["Db"])
+    done = perform("sweep --config my.toml --system-option bug=stale-lock --fault kill --seeds 1 --jobs 1")
+    assert done.returncode == 1
+    assert '`remove_if_empty = ["server.pid"]` to the adapter' in done.stdout
