@@ -68,7 +68,7 @@ def _next_step(result: Night, config: settings.Settings) -> str:
     if not result.findings:
         return "no saved failure is open"
     if result.valid != "valid":
-        return "confirm again to run the remaining trials"
+        return "confirm again: it goes on with the remaining trials, unless the code has changed"
     return f"commit {from_here(config.failures)}, so that the next nightly run has this result"
 
 

@@ -45,7 +45,7 @@ from splitbrain.harness.errors import (
 )
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, moments, version
-from splitbrain.harness.report.summary import LINES_MAX, evidence
+from splitbrain.harness.report.summary import evidence
 from splitbrain.harness.reproduce.original import Original
 from splitbrain.harness.reproduce.replay import TRIES_AFTER_EXACT, Replay, forms_of
 from splitbrain.harness.run.execute import Execution
@@ -55,7 +55,6 @@ from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
-EVIDENCE_LINES_MAX = LINES_MAX - 3  # with the notes on the replay, a failure still fits one screen
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -197,7 +196,8 @@ def _replay(
     identical = original.is_identical  # None if the histories were not compared
     outcome = replay.outcome(is_identical=bool(identical))
     if args.verbose or not is_explained:
-        console.print_plain("", *evidence(execution, is_verbose=args.verbose, lines_max=EVIDENCE_LINES_MAX))
+        signature = saved.failure.signature if saved is not None else ""
+        console.print_plain("", *evidence(execution, is_verbose=args.verbose, signature=signature))
     for line in (*original.notes, *replay.notes, *_notes_on_stop(execution)):
         console.print_plain(f"replay: {one_message(line)}")
     is_same_version = recorded_version == version.current()

@@ -2,7 +2,8 @@
 
 The search is in `harness.shrink`. It returns a `Reduction`: the smallest failing plan, its timeline (`story`), the
 search's statistics, and, on real nodes, the stored run of that plan (`execution`). In the simulator the search runs in
-memory, so this command runs the plan once more to store it.
+memory, so this command runs the plan once more to store it. A saved failure also gets the result in its folder
+(`harness.reproduce.improvement`).
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report.artifacts import present
-from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.reproduce import corpus, improvement
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.driver import Step
@@ -95,9 +96,23 @@ def main(args: argparse.Namespace) -> int:
             store.save(execution.run_dir, files.STORY, reduction.story)
             present(execution)
         display.result(plan, reduction, execution, args.tries)
+        is_saved = is_saved_failure and _improve(args.run_dir, reduction, execution, display)
         if args.json:
-            sys.stdout.write(json.dumps(_summary(reduction, execution)) + "\n")
+            sys.stdout.write(json.dumps(_summary(reduction, execution) | {"saved": is_saved}) + "\n")
         return EXIT_CODES[execution.results.verdict]
+
+
+def _improve(folder: Path, reduction: Reduction, execution: Execution, display: _Display) -> bool:
+    """Offer the result to a saved failure, and return whether its folder has got it."""
+    try:
+        saved = corpus.read(folder)
+    except ConfigError as error:
+        outcome = improvement.Improvement(False, str(error))
+    else:
+        outcome = improvement.improve(saved, reduction, execution, display.print)
+    change = "now has the shrunk plan; commit it" if outcome.is_saved else "keeps its plan"
+    display.print(one_line(f"{folder} {change} ({outcome.reason})"))
+    return outcome.is_saved
 
 
 def _read_plan(run_dir: Path) -> Plan:

@@ -16,7 +16,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks, unique_label
 from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.nightly.findings import FAILING, Night
+from splitbrain.harness.nightly.findings import FAILING, Night, rough_duration
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.nightly.triage import Triage
@@ -203,11 +203,11 @@ class NightContext:
                 continue
             for kind in finding.kinds:
                 key = finding.suite if kind.group == "suite" else finding.name, kind.name
-                seconds = recheck.seconds_left(kind) / (self.jobs if kind.is_parallel else 1)
+                seconds = finding.seconds_left(kind) / (self.jobs if kind.is_parallel else 1)
                 left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
         count = sum(count for count, _ in left.values())
         seconds = sum(seconds for _, seconds in left.values())
-        duration = f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
+        duration = rough_duration(seconds)
         is_over = time.monotonic() + seconds > self.time_at(1.0)
         remark = "; that exceeds --budget, and the next `confirm` of this code continues" if is_over else ""
         return f"{counted(count, 'more trial')} must pass, which will take about {duration}{remark}"

@@ -1,4 +1,4 @@
-"""Makes a failure that has shown easier to use: exact, small, explained, and tried on a real cluster."""
+"""Makes a failure that has shown easier to use: short, exact, small, explained, and tried on a real cluster."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce import exact_form, trials
 from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step
+from splitbrain.harness.shrink import cut
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task
 from splitbrain.harness.verdict.signature import Signature
@@ -47,8 +48,35 @@ class Examiner:
         self._context = context
         self._shrunk_count = 0
 
+    def keep_cut(self, recheck: Recheck, result: Result) -> None:
+        """Go on from the cut of a failure's first run in this nightly run, and size its trials by that."""
+        if result.run_dir is None or (recorded := cut.recorded_in(Path(result.run_dir))) is None:
+            return
+        ran, cut_s = plans.read(Path(result.run_dir, files.PLAN), allow_code=True), recorded.end_ms / 1000
+        if not recheck.failure.cut_s and _is_same_run(ran, recheck.saved.first_plan):
+            recheck.replace_plans(recheck.saved._replace(failure=replace(recheck.failure, cut_s=cut_s)))
+
+        name = (
+            FormName.RECURRENCE if recheck.saved.confirmation else FormName.BEST
+        )  # `confirm` only adds files
+        form = recheck.saved.form(name)
+        if form.plan is None or form.state is FormState.SHRUNK or not _is_same_run(ran, form.plan):
+            return
+        self._context.save_form(
+            recheck, name, cut.at(form.plan, recorded.end_ms), recheck.finding.story, form.state
+        )
+        if recheck.saved.repeatable_plan.config.time_limit_s == cut_s:  # it could be written
+            recheck.update_record(events_sha256=recorded.events_sha256)
+        recheck.finding.notes.append(f"its plan was cut from {ran.config.time_limit_s:g} s to {cut_s:.1f} s")
+
+    def with_unmeasured_cut(self, rechecks: Sequence[Recheck]) -> list[Recheck]:
+        """Return the failures whose trials come before all other steps."""
+        return [recheck for recheck in rechecks if recheck.next_step() is Step.MEASURE_CUT]
+
     def reduce(self, rechecks: Sequence[Recheck]) -> None:
         """Look for the exact form of each real failure, and shrink what no earlier nightly run has."""
+        for recheck in rechecks:
+            recheck.postponed.add(Step.MEASURE_CUT)
         waiting = [recheck for recheck in rechecks if recheck.next_step() in _REDUCING]
         for position, recheck in enumerate(waiting):
             least_s = SHRINK_S_MIN if self._shrunk_count < SHRUNK_LATE_MAX else 0.0
@@ -213,10 +241,14 @@ class Examiner:
         kind, run_dir = plan.config.cluster_kind, recheck.finding.run_dir
         if kind.is_simulated or plan is not recheck.saved.plan:
             return plan, None
+        ran = plans.read(Path(run_dir, files.PLAN), allow_code=True) if run_dir else None
         if kind.is_traced:
+            if (
+                run_dir and ran and cut.recorded_in(Path(run_dir))
+            ):  # the stored history is that of the whole plan
+                plan = self._context.suites[recheck.finding.suite].applied_to(ran)
             return plan, StoredRun(Path(run_dir), directory, 1, lambda _step: None) if run_dir else None
         stored = StoredRun(recheck.saved.directory, directory, REAL_SHRINK_TRIES, lambda _step: None)
-        ran = plans.read(Path(run_dir, files.PLAN), allow_code=True) if run_dir else None
         if run_dir and ran and not trials.is_parallel(ran.config):  # else it is a run of the exact form
             return self._context.suites[recheck.finding.suite].applied_to(ran), stored._replace(
                 run_dir=Path(run_dir)
@@ -251,7 +283,7 @@ class Examiner:
     def try_on_real_cluster(self) -> None:
         """Rerun the virtual cluster's failures on a real cluster, in rotation."""
         for recheck in self._context.rechecks:
-            recheck.postponed.update((*_REDUCING, Step.MEASURE))
+            recheck.postponed.update((Step.MEASURE_CUT, *_REDUCING, Step.MEASURE))
         tries: dict[Recheck, list[Result]] = {
             recheck: []
             for recheck in self._context.rechecks
@@ -268,6 +300,12 @@ class Examiner:
                 results += [result for _, _, result in runs]
         for recheck, results in tries.items():
             recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
+
+
+def _is_same_run(plan: Plan, other: Plan) -> bool:
+    """Whether two plans have the same steps on the same kind of cluster. A suite or a trial replaces some settings."""
+    is_same_cluster = plan.config.cluster == other.config.cluster
+    return is_same_cluster and (plan.seed, plan.ops, plan.faults) == (other.seed, other.ops, other.faults)
 
 
 def _stored_failure(run_dir: str | None, signature: str) -> Failure | None:

@@ -31,13 +31,25 @@ from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.reproduce.forms import FormName
-from splitbrain.harness.reproduce.trials import Kind
+from splitbrain.harness.reproduce.trials import CUT, Kind
 from splitbrain.harness.subjects.base import Result
 
 PROBLEMS_MAX = 100
+#: Until a kind of trial has been timed: the seconds for a run's start and end, and for each second of its plan. The
+#: keys are `Config.repeatability`.
+GUESSED_SECONDS = {"exact": (0.1, 0.03), "checked": (1.5, 0.3), "statistical": (5.0, 1.0)}
 
 State = Literal["new", "known", "back", "not-reproduced", "unclear", "fixed", "passes"]
 FAILING: tuple[State, ...] = ("new", "known", "back")
+
+
+def rough_duration(seconds: float) -> str:
+    """Describe an estimated time.
+
+    >>> rough_duration(0.2), rough_duration(200)
+    ('1 s', '3 min')
+    """
+    return f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
 
 
 class Uncovered(NamedTuple):
@@ -149,6 +161,19 @@ class Finding:
         is_fixed = self.saved is not None and self.saved.failure.state == "fixed"
         return 0 if is_fixed else max(0, self.quotas[kind.name] - self.passed(kind))
 
+    def seconds_left(self, kind: Kind) -> float:
+        """Estimate the time that one worker needs for the missing trials of a kind."""
+        if self.saved is None:
+            return 0.0
+        timed, cut_s = self.saved.failure.trial_seconds, self.saved.failure.cut_s
+        fixed_s, factor = GUESSED_SECONDS[kind.config.repeatability]
+        if CUT in timed:  # a short run shows how long the start and the end take
+            fixed_s = max(fixed_s, timed[CUT] - factor * cut_s)
+        guess_s = fixed_s + factor * kind.config.time_limit_s
+        if not kind.is_short:  # a night has timed the whole seeds of the suite
+            guess_s = timed.get(kind.group, guess_s)
+        return self.missing(kind) * timed.get(kind.name, guess_s)
+
     @property
     def needed(self) -> int:
         """How many clean trials in a row are needed to call it fixed."""
@@ -193,6 +218,18 @@ class Finding:
         return results is not None and bool(results.facts.is_exact)
 
     @property
+    def _trials_left(self) -> str:
+        """How far its trials have come, and what the others take."""
+        passed, left = self.evidence.clean, self.needed - self.evidence.clean
+        if not left:  # something else keeps it open, such as a new failure of its suite
+            return f"{counted(passed, 'trial')} passed"
+        duration = rough_duration(sum(map(self.seconds_left, self.kinds)))
+        return (
+            f"{passed} of {counted(self.needed, 'trial')} passed, and the other {left} will take about {duration} on "
+            "one core; the next `splitbrain confirm` goes on from there"
+        )
+
+    @property
     def status(self) -> str:
         """Its state in words, with the evidence."""
         evidence = self.evidence
@@ -203,10 +240,7 @@ class Finding:
             "new": f"new{rate}",
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
-            "not-reproduced": (
-                f"not reproduced (0 of {evidence.clean} trials failed); it will be marked as fixed once "
-                f"{self.needed} trials in a row pass; `splitbrain confirm` runs them now"
-            ),
+            "not-reproduced": f"not yet shown to be fixed: {self._trials_left}",
             "unclear": f"its runs had no verdict: {next(iter(self.why), '') or 'no check gave a reason'}",
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",

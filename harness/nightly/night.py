@@ -64,6 +64,7 @@ RECHECKS_END, FRESH_END = 0.5, 0.8
 MISSING_END = 0.6  # and the missing basic checks, which leaves time for the first seed of each suite
 CHECKS_SHARE = 0.5  # of the time for fresh seeds; basic checks that do not fit get what the seeds leave
 MEASURING_SHARE = 0.7  # the fraction of the remaining time in which the rates of failures are measured
+CUT_SHARE = 0.4  # likewise for the rates of cut plans, which come before shrinking
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
 Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, and its kind
@@ -176,6 +177,9 @@ class _NightRunner:
         """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
         while self._unexamined:  # each failure is examined once
             rechecks, self._unexamined = self._unexamined, []
+            self._run_trials(
+                self._examiner.with_unmeasured_cut(rechecks), self._context.time_after(CUT_SHARE)
+            )
             self._examiner.reduce(rechecks)
             self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
             self._add_other_failures()
@@ -288,10 +292,7 @@ class _NightRunner:
 
     def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
         """Run the plans of each failure as they are, the cheapest first, until one fails."""
-        queues = [
-            [(recheck, kind, kind.plan) for kind in recheck.finding.all_kinds if kind.plan]
-            for recheck in rechecks
-        ]
+        queues = [[(recheck, kind, plan) for kind, plan in recheck.plans_to_run()] for recheck in rechecks]
         for turn, is_parallel in itertools.product(itertools.zip_longest(*queues), (True, False)):
             jobs = [
                 (((recheck,), kind), trials.task_of(plan))
@@ -398,6 +399,7 @@ class _NightRunner:
             self._context.save_form(recheck, name, trials.plan_to_save(task, result), finding.story, state)
         self._triage.list_signatures(recheck, result)
         recheck.record_original(result)
+        self._examiner.keep_cut(recheck, result)
         self._unexamined.append(recheck)
         self._context.checkpoint(at_once=True)
 
@@ -545,6 +547,7 @@ class _NightRunner:
             self._unexamined.append(self._track(finding))
             self._triage.list_signatures(self._unexamined[-1], result)
             self._unexamined[-1].record_original(result)
+            self._examiner.keep_cut(self._unexamined[-1], result)
         night.findings.append(finding)
         self._log(f"new failure, saved as {finding.name}")
         self._context.checkpoint(at_once=True)

@@ -6,6 +6,8 @@ saved, exact   Their measured rate gives the number (`harness.reproduce.evidence
                kinds on which it was measured, so each kind gets the share that it had then.
 suite          Half a fix can pass all of those, and leaves a bug of an unknown rate. So new seeds of the suite
                must pass too: a fixed number, or more if the suite showed the bug only rarely.
+               If the failure has short kinds of seed, those make up the fixed number. Whole seeds must still be
+               enough to show the bug at the rate at which the suite has, since an edit may only have delayed it.
 """
 
 from __future__ import annotations
@@ -43,7 +45,11 @@ def needed(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
     unmeasured, found = Evidence().needed(is_deterministic=suite[0].is_deterministic), failure.in_suite
     at_found_rate = -math.log(1 - CONFIDENCE) * found.trials / found.reproduced if found.reproduced else 0
     seeds = max(SUITE_SEEDS[suite[0].config.repeatability], at_found_rate)
-    return quotas | _by_weight(suite, min(seeds, unmeasured) if quotas else unmeasured)
+    seeds = min(seeds, unmeasured) if quotas else unmeasured
+    short = [kind for kind in suite if kind.is_short]
+    whole = [kind for kind in suite if not kind.is_short]
+    whole_seeds = min(math.ceil(at_found_rate), seeds) if short and found.reproduced else seeds
+    return quotas | _by_weight(whole, whole_seeds) | _by_weight(short, seeds - whole_seeds)
 
 
 def _by_rate(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:

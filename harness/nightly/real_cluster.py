@@ -19,6 +19,7 @@ from splitbrain.harness.record.performed import performed
 from splitbrain.harness.reproduce import trials
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.reproduce.forms import FormState, Move
+from splitbrain.harness.shrink import cut
 from splitbrain.harness.subjects.base import Result, Task
 
 TRIES_MAX = 5
@@ -36,9 +37,10 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     `run_dir` is the failing virtual run, if it was stored. Each fault then hits the nodes that have the same roles
     (leader or follower) as its targets had in that run.
     """
-    plan = saved.first_plan  # a shrunk plan needs exact timing, which a real cluster lacks
+    plan = saved.cut_plan  # a shrunk plan needs exact timing, which a real cluster lacks
     if run_dir is not None:
         plan = performed(plans.read(Path(run_dir, PLAN), allow_code=True), Path(run_dir))
+        plan = cut.of_run(plan, Path(run_dir))
     return trials.task_of(replace(trials.moved(plan, cluster_for(saved)), is_detached=True))
 
 

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.nightly import quotas
 from splitbrain.harness.nightly.findings import FAILING, Finding, Uncovered
+from splitbrain.harness.plan import Plan
 from splitbrain.harness.reproduce import failpoints, trials
 from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.reproduce.evidence import Evidence
@@ -37,10 +38,9 @@ MEASURE_S = {True: 10.0, False: 300.0}
 # The keys of these are `Config.repeatability`.
 #: A kind of trial is given up after this many in a row that neither show the failure nor are clean.
 USELESS_MAX = {"exact": 40, "checked": 10, "statistical": 4}
-#: Until a kind of trial has been timed: the seconds for a run's start and end, and for each second of its plan.
-GUESSED_SECONDS = {"exact": (0.1, 0.03), "checked": (1.5, 0.3), "statistical": (5.0, 1.0)}
 #: On real time a good plan can pass by chance, so another replaces it only after so many passes.
 REAL_MISSES_MAX = 3
+CUT_TRIALS_MAX = 10  # before shrinking; a cut plan that rarely fails must leave time for that
 
 
 class Recheck:
@@ -120,7 +120,25 @@ class Recheck:
         """Return the work that is due, if the failure has shown in this nightly run."""
         if self.finding.state not in FAILING:
             return None
-        return next_step(self.saved.forms, self.postponed, is_measured=self._is_measured())
+        has_cut = any(kind.name == trials.CUT for kind in self._usable_kinds())
+        return next_step(
+            self.saved.forms,
+            self.postponed,
+            is_measured=self._is_measured(),
+            has_unmeasured_cut=has_cut and self.failure.of_kind(trials.CUT).trials < CUT_TRIALS_MAX,
+        )
+
+    def plans_to_run(self) -> list[tuple[Kind, Plan]]:
+        """Return the saved plans that run as they are before any trial, the cheapest first."""
+        runs: list[tuple[Kind, Plan]] = []
+        for kind in self.finding.all_kinds:
+            if kind.plan is None or (kind.name == trials.CUT and kind.plan == self.saved.plan):
+                continue
+            # Each `confirm` with a small budget would spend all of it on a long plan.
+            has_passed = kind.runs_only_once and self.finding.passed(kind) > 0
+            if not (has_passed and self.saved.confirmation and self.failure.state == "open"):
+                runs.append((kind, kind.plan))
+        return runs
 
     def form_to_replace(self, task: Task) -> FormName | None:
         """Return the form that should take the plan of this nightly run's first sighting, if any."""
@@ -147,7 +165,12 @@ class Recheck:
         self._plan_trials()
 
     def _plan_trials(self) -> None:
-        self.finding.all_kinds = [*trials.kinds_of(self.saved, self._unfired), *self._suite_kinds]
+        short_kinds = filter(None, (trials.shortened(kind, self.failure) for kind in self._suite_kinds))
+        self.finding.all_kinds = [
+            *trials.kinds_of(self.saved, self._unfired),
+            *short_kinds,
+            *self._suite_kinds,
+        ]
 
     def next_kind(self, *, is_parallel: bool) -> Kind | None:
         """Return the kind of the trial that would add most to what is known; None if none would."""
@@ -155,8 +178,10 @@ class Recheck:
         if self.failure.state == "fixed":
             return None
         if finding.state in FAILING:
-            kinds = self._measuring_kinds()
-            if self.next_step() is not Step.MEASURE or kinds[0].is_parallel is not is_parallel:
+            kinds, step = self._measuring_kinds(), self.next_step()
+            if step is Step.MEASURE_CUT:
+                kinds = [kind for kind in self._usable_kinds() if kind.name == trials.CUT]
+            if step not in (Step.MEASURE_CUT, Step.MEASURE) or kinds[0].is_parallel is not is_parallel:
                 return None
             return min(
                 kinds,
@@ -202,12 +227,6 @@ class Recheck:
         """Count a trial whose result will be added."""
         self._in_flight[kind.name] += 1
         self._turns[kind.name] += 1
-
-    def seconds_left(self, kind: Kind) -> float:
-        """Estimate the time that one worker needs for the missing trials of a kind."""
-        timed, (fixed_s, factor) = self.failure.trial_seconds, GUESSED_SECONDS[kind.config.repeatability]
-        guess_s = timed.get(kind.group, fixed_s + factor * kind.config.time_limit_s)
-        return self.finding.missing(kind) * timed.get(kind.name, guess_s)
 
     def record_original(self, result: Result) -> None:
         """Record a failing run of `plan.json` or `exact.json` as the one with which replays are compared."""
@@ -281,13 +300,15 @@ class Recheck:
         why_harmless = trials.why_harmless(task.plan, result) if task.plan else ""
         if has_passed and (not why_harmless or self.failure.state == "fixed"):
             self._useless_in_a_row[kind.name] = 0
+            if is_open and kind.runs_only_once and not finding.passed(kind):
+                evidence_kind = kind  # so that `plans_to_run` can leave it out
             self._record_clean(evidence_kind)
         elif result.is_failure:
             self._record_other_failure(kind, result)
         else:
             why = why_harmless if has_passed else result.reason
-            # A fix may leave a saved plan without a verdict, but the suite must have one.
-            self._record_useless(kind, why, is_excused=kind.group != "suite")
+            # A fix may leave a saved plan without a verdict, and so may a cut, but the suite must have one.
+            self._record_useless(kind, why, is_excused=kind.group != "suite" or kind.is_short)
         return False
 
     def _check_failpoints(self, result: Result) -> None:

@@ -18,6 +18,20 @@ class VersionChange(msgspec.Struct, frozen=True):
     version: str
 
 
+class Cut(msgspec.Struct, frozen=True):
+    """A shorter plan that has shown all failures of a run again; see `harness.shrink.cut`.
+
+    Attributes:
+        end_ms: when its load ends.
+        same_until_s: both runs had the same history before this time, by which the failures of the load were proved.
+        events_sha256: the digest of its run's events.
+    """
+
+    end_ms: int
+    same_until_s: float
+    events_sha256: str
+
+
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that the harness reads. A cluster may store further counts, and omits those that do not apply.
 
@@ -29,6 +43,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         programs, environment: digests or versions of all that a virtual run depends on, by name.
         refused_calls: see `harness.record.refused_calls`.
         is_exact: whether a second run had the same events; None if there was none. If not, `divergence` says where.
+        cut: if that second run ended soon after the failures, where.
         fails_on_ext4: whether a rerun with that crash model had the same failure, or else passed; None if neither.
         clock: "real" or "virtual" for Maelstrom nodes, to which the following fields belong.
     """
@@ -62,6 +77,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     debugger: tuple[str, ...] = ()
     is_exact: bool | None = None
     divergence: tuple[str, ...] = ()
+    cut: Cut | None = None
     fails_on_ext4: bool | None = None
     quorums: Quorums = Quorums()
 

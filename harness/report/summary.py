@@ -10,22 +10,23 @@ from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import by_relevance
+from splitbrain.harness.verdict.failures import evidence_of
+from splitbrain.harness.verdict.signature import Signature, by_relevance
 
-LINES_MAX = 14  # of the short summary
 CHECK_LINES_MAX = 7  # shown of a check that names no operation, so that its own lines are the only evidence
 REMARKS_MAX = 3  # lines about other checks
 EXACTNESS_LINES_MAX = 5  # about whether a second run had the same history
-TABLE_ROWS_MIN = 4  # of the events from cause to symptom
 LINE_CHARS = 1_000  # a line may quote a server's error, and end with the remedy
 MORE_NOTES = " (more in report.txt)"
 
 
-def evidence(execution: Execution, *, is_verbose: bool, lines_max: int = LINES_MAX) -> list[str]:
-    """Return the lines that precede the verdict."""
+def evidence(execution: Execution, *, is_verbose: bool, signature: str = "") -> list[str]:
+    """Return the lines that precede the verdict. Of several failures, they show the one with this signature."""
     if (failure := execution.results.failure) is None or is_verbose:
         return full(execution, is_verbose=is_verbose)
-    return short(execution, failure, lines_max)
+    if signature:
+        failure = next(filter(Signature.parse(signature).names, execution.results.failures or ()), failure)
+    return short(execution, failure)
 
 
 def full(execution: Execution, *, is_verbose: bool = True) -> list[str]:
@@ -39,10 +40,12 @@ def full(execution: Execution, *, is_verbose: bool = True) -> list[str]:
     ]
 
 
-def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) -> list[str]:
+def short(execution: Execution, failure: Failure) -> list[str]:
     """Return what is wrong, the events from cause to symptom, and the first line of a few other checks."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
     lines = _lines(deciding)
+    if any(other.anomaly == failure.anomaly for other in deciding.other_failures):
+        lines = list(evidence_of(failure))  # those of the check prove only its first failure
     # If operations prove the failure, the table shows them, so the verdict and the reason suffice here.
     head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else first_and_last(lines)
     facts = execution.results.facts
@@ -50,9 +53,10 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
         *report.exactness(facts)[:EXACTNESS_LINES_MAX],
         *filter(None, [facts.date_advice]),
     ]
-    free_lines = lines_max - len(head) - len(repeatability) - 1  # the table has a header
-    remarks = _remarks(execution, deciding)[: max(1, min(REMARKS_MAX, free_lines - TABLE_ROWS_MIN))]
-    table = excerpt.read(execution.run_dir, failure, max(TABLE_ROWS_MIN, free_lines - len(remarks)))
+    remarks = _remarks(execution, deciding)[:REMARKS_MAX]
+    table = excerpt.read(
+        execution.run_dir, failure
+    )  # the same rows as in the report, the page and `story.txt`
     return [
         disarmed(truncate(one_line(part), LINE_CHARS))
         for part in (*head, *([] if table.is_trivial else table.lines()), *remarks, *repeatability)

@@ -57,6 +57,7 @@ from splitbrain.harness.record.files import (
 from splitbrain.harness.record.own_files import without_own_files
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.reproduce.forms import Form, FormName, FormState
+from splitbrain.harness.shrink import cut
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature
 
@@ -108,6 +109,8 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
             in releases up to 0.8.0.
         is_tried_without_faults: its plans have run without their faults; `circumstances` has the result.
         former_signature: the signature that an earlier release gave it, if that was another.
+        cut_s: how much of a long load it needs to show (`harness.shrink.cut`), which sizes its trials; 0 if that is
+            not known, as up to release 0.10.0.
     """
 
     suite: str
@@ -141,6 +144,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     other_signatures: dict[str, tuple[Circumstance, ...]] | None = None
     is_tried_without_faults: bool = False
     former_signature: str = ""
+    cut_s: float = 0.0
 
     def state_of(self, name: FormName, *, has_plan: bool) -> FormState:
         """Return the state of a form.
@@ -167,7 +171,10 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     def with_confirmation(self, name: str, other: FailureRecord) -> FailureRecord:
         """Include the record that `confirm` left. A later sighting wins, unless other code was shown to be fixed."""
         merged = replace(
-            self, confirmations=(*self.confirmations, name), next_trial=max(self.next_trial, other.next_trial)
+            self,
+            confirmations=(*self.confirmations, name),
+            next_trial=max(self.next_trial, other.next_trial),
+            cut_s=max(self.cut_s, other.cut_s),
         )
         if self.last_seen > other.last_seen and (other.state == "open" or other.code == self.failing_code):
             return (
@@ -291,6 +298,13 @@ class Saved(NamedTuple):
     def first_plan(self) -> Plan:
         """The plan with which it was found; early releases did not keep that."""
         return self.other_plans.get(FormName.ORIGINAL, self.plan)
+
+    @property
+    def cut_plan(self) -> Plan:
+        """`first_plan` without the end that the failure does not need; all of it, if that is not known."""
+        if self.failure.cut_s <= 0:
+            return self.first_plan
+        return cut.at(self.first_plan, round(1000 * self.failure.cut_s))
 
     @property
     def repeatable_plan(self) -> Plan:

@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness.record import divergence, files
-from splitbrain.harness.record.cluster_facts import Facts
+from splitbrain.harness.record.cluster_facts import Cut, Facts
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce.replay import Replay
@@ -29,12 +29,13 @@ class Original:
         self.is_identical: bool | None = None
         self.notes = ["--system-option has changed the system, so the history may differ"] * has_new_options
         self._has_new_options, self._facts = has_new_options, Facts()
+        self._cut: Cut | None = replay.cut
         # `source` may be the link `latest`, which the new run moves.
         self._run_dir = source.resolve() if replay.is_run else None
         if replay.is_moved:
             return
         if replay.is_run:
-            self.sha256 = divergence.events_sha256(source)
+            self.sha256 = divergence.events_sha256(source) if self._cut is None else self._cut.events_sha256
             self._facts = results.facts if (results := find_results(source)) else Facts()
         elif replay.saved is not None and replay.plan.config.repeatability != "statistical":
             failure = replay.saved.failure
@@ -72,9 +73,10 @@ class Original:
     def _compare_histories(self, run_dir: Path, execution: Execution) -> str:
         plan, extent = execution.plan, ""
         histories = list(map(divergence.history_bytes, (run_dir, execution.run_dir)))
-        if plan.until_s is not None:
-            histories = [divergence.before(history, plan.until_s) for history in histories]
-            extent = f"up to {plan.until_s:g} s, "
+        until_s = plan.until_s if self._cut is None else self._cut.same_until_s
+        if until_s is not None:
+            histories = [divergence.before(history, until_s) for history in histories]
+            extent = f"up to {until_s:g} s, "
         recorded, replayed = (history.partition(b"\n")[2] for history in histories)
         self.is_identical = recorded == replayed or same_values(recorded, replayed)
         if self.is_identical:

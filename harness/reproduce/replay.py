@@ -9,6 +9,8 @@ A try is one run that looks for the failure, and a miss is a try that does not s
                   verdict is valid only after `TRIES_REAL` tries.
     exact         The simulator. A stored run has one try.
 
+A stored run with a cut (`harness.shrink.cut`) is replayed with that. After a first miss, its whole plan has one try.
+
 A failure from the regression corpus is next tried with its other plans, and then with trials, which vary the seed and
 the times (`harness.reproduce.trials`). If it has an exact form, that has a `Replay` of its own (`forms_of`).
 
@@ -41,6 +43,7 @@ from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Outcome
 from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.shrink import cut
 from splitbrain.harness.subjects import run_task, single_run
 from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result, Task
 from splitbrain.harness.subjects.cluster import summarize
@@ -68,6 +71,7 @@ class Replay:
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
         is_run: the source is a run directory.
+        cut: the cut of that run, if the replay uses it.
         saved: the failure to look for; with None any failure counts.
         tries_max: the requested number of tries, or else the default for this source.
         tries: how many tries were made.
@@ -128,7 +132,16 @@ class Replay:
             raise ConfigError(
                 f"debug is {debugged_node!r}, which is no node; give one of {', '.join(plan.nodes)}"
             )
-        self.plan = single_run.validate_plan(replace(plan, until_s=until_s, debugged_node=debugged_node))
+        self._whole_plan = single_run.validate_plan(
+            replace(plan, until_s=until_s, debugged_node=debugged_node)
+        )
+        self.plan = self._whole_plan
+        self.cut = cut.recorded_in(source) if self.is_run and until_s is None else None
+        if self.cut is not None:
+            self.plan = cut.at(self.plan, self.cut.end_ms)
+            self.notes.append(
+                f"the plan was cut after {self.cut.end_ms / 1000:.1f} s; for all of it, replay {source / files.PLAN}"
+            )
         self._next_plan = self.plan
 
         # Decide whether a miss is followed by the same plan, or by another.
@@ -201,6 +214,10 @@ class Replay:
             rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
             seed = below(rng, trials.SEED_MAX)
             self._next_plan = trials.varied(self.plan, seed, self.tries, rng, unfired=self._unfired).draw()
+            if (
+                self.tries == 1 and self.cut is not None
+            ):  # a change of the server may have delayed the failure
+                self._next_plan = self._whole_plan
         return result, outcome
 
     def _later_task(self, saved: Saved) -> Task:

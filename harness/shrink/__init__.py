@@ -1,5 +1,6 @@
 """Shrinking: from a failing run to a small one with the same failure.
 
+    cut            drops the end of a plan, which needs no search and comes first
     driver         the search that all kinds share: budget, candidates already run, the best case so far
     simulated      the passes for a plan in the simulator
     real_nodes     the passes for a plan on real nodes; those for a scenario are in `harness.shrink.scenario`

@@ -32,16 +32,15 @@ from splitbrain.harness.record.results import Results
 from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import rerun
-from splitbrain.harness.shrink import counterexample, edits
+from splitbrain.harness.shrink import counterexample, cut, edits
+from splitbrain.harness.shrink.cut import LENGTH_SHARE_MAX, SLACK_MS
 from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
 from splitbrain.nemesis.plan.faults import Hold
 
-SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
 # How much to keep before the violation, or after the last operation.
 WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
-LENGTH_SHARE_MAX = 0.9  # a cut that keeps a larger fraction of the run's duration is not worth an attempt
-SIZE_SHARE_MAX = 0.75  # likewise for the steps that a `counterexample` candidate keeps
+SIZE_SHARE_MAX = 0.75  # a `counterexample` candidate that keeps more of the steps is not worth an attempt
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
 
 
@@ -213,9 +212,9 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def _cut_after_violation(self) -> bool:
         self.stage = "truncate after the violation"
-        limit_ms = round(self.best_run.violation.time_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
+        limit_ms = cut.end_ms_after(self.best_run.violation.time_ns)
         return limit_ms < LENGTH_SHARE_MAX * edits.limit_ms(self.best) and self.consider(
-            edits.until(self.best, limit_ms)
+            cut.at(self.best, limit_ms)
         )
 
     def _cut_after_last_op(self) -> bool:
@@ -236,7 +235,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     def _cut_start(self) -> bool:
         self.stage = "remove the start of the run"
         cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in WINDOWS_MS)
-        candidates = (edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)
+        candidates = (edits.cut_off_start(self.best, cut_ms) for cut_ms in cuts_ms if cut_ms > SLACK_MS)
         return self.consider_first(
             candidate for candidate in candidates if candidate.ops or not self.best.ops
         )

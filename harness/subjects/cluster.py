@@ -154,8 +154,8 @@ class ClusterSubject:
                 purpose = "to check that it replays exactly" if is_same else f"with the crash model {model}"
                 progress.announce(f"the run has failed; running it again, {purpose}")
             # The stored plan may list operations that the test chose, so only its model is taken.
-            base = execution.plan if plan.config.scenario is None else plan
-            again = replace(base, config=replace(base.config, crash_model=model))
+            if plan.config.scenario is not None:
+                again = replace(plan, config=replace(plan.config, crash_model=model))
             # The copy keeps the second run from overwriting what a subclass remembers of the first.
             return copy.copy(self)._record(again, run_dir, progress)  # noqa: SLF001
 

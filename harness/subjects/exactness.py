@@ -3,20 +3,31 @@
 A virtual cluster runs real programs on virtual time, so it should be deterministic. A run is "exact" if the second run
 has the same history and the same failure signature. If an exact run lost a change that ext4 would have kept, a third
 run uses that crash model.
+
+If the run went on long after its failures, the second run is cut soon after them (`harness.shrink.cut`). Only if that
+does not repeat them all is the whole plan run again.
 """
 
 from __future__ import annotations
 
 import contextlib
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import divergence
+from splitbrain.harness.record.cluster_facts import Cut
+from splitbrain.harness.record.performed import read_performance
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import Execute, rerun
+from splitbrain.harness.shrink import cut, edits
 from splitbrain.harness.subjects.environment import environment_of
 from splitbrain.harness.verdict.disk import has_strict_only_loss
+from splitbrain.harness.verdict.signature import signatures
+
+SAVED_MS_MIN = (
+    10_000  # a cut that saves less of the load hardly shortens a run, with its start and its final reads
+)
 
 
 def check(first: Execution, run: Execute | None = None, *, equals_original: bool = False) -> Execution:
@@ -25,14 +36,47 @@ def check(first: Execution, run: Execute | None = None, *, equals_original: bool
     A replay that `equals_original` needs no further run.
     """
     try:
-        differences = [] if equals_original else _differences(first, run)
+        repeating_cut = None if equals_original else _repeating_cut(first, run)
+        differences = [] if equals_original or repeating_cut else _differences(first, run)
         environment = environment_of(first.plan.config, first.results.facts)
         may_need_strict = not (differences or equals_original) and has_strict_only_loss(first.checks)
         on_ext4 = _rerun_on_ext4(first, run) if may_need_strict else {}
     except KeyboardInterrupt:  # the first failure stands
         return first.revise(interrupted=True)
     facts = {"is_exact": not differences, "divergence": differences, "environment": environment}
+    if repeating_cut is not None:
+        facts["cut"] = asdict(repeating_cut)
     return first.revise(stored_facts=first.results.stored_facts | facts | on_ext4)
+
+
+def _repeating_cut(first: Execution, run: Execute | None) -> Cut | None:
+    """Run the plan cut after the last failure of its load. Return that cut, if it repeats the first run."""
+    plan = first.plan
+    if plan.config.scenario is not None:  # the user's test decides when its run ends
+        return None
+    load_ms = read_performance(first.run_dir).stopped_ms or edits.limit_ms(plan)
+    times_ns = [failure.time_ns for failure in first.results.failures or ()]
+    proved_ns = max((time_ns for time_ns in times_ns if time_ns < load_ms * 1_000_000), default=None)
+    if proved_ns is None:
+        return None
+    end_ms = cut.end_ms_after(proved_ns)
+    if end_ms > min(cut.LENGTH_SHARE_MAX * load_ms, load_ms - SAVED_MS_MIN):
+        return None
+
+    same_until_s = (proved_ns // 1_000_000 + 1) / 1000
+    # A cluster that does not start is reported when the whole plan is tried.
+    with contextlib.suppress(SetupError), rerun(cut.at(plan, end_ms), run=run) as attempt:
+        second = attempt.execution
+        first_events, second_events = (
+            divergence.before(divergence.events_of(execution.run_dir), same_until_s)
+            for execution in (first, second)
+        )
+        first_bugs, second_bugs = (
+            set(signatures(execution.checks, plan.config.system)) for execution in (first, second)
+        )
+        if first_events == second_events and first_bugs <= second_bugs:
+            return Cut(end_ms, same_until_s, divergence.events_sha256(second.run_dir))
+    return None
 
 
 def _rerun_on_ext4(first: Execution, run: Execute | None) -> dict[str, bool]:

@@ -1,12 +1,16 @@
 """`splitbrain shrink` as a user types it."""
 
+import itertools
 import subprocess
 import sys
 
 import pytest
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan import read as read_plan
 from splitbrain.harness.record.results import read_run
+from splitbrain.harness.reproduce import corpus, improvement, trials
+from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.subjects import single_run
 from tests.tiers import stale_read_run
 
@@ -105,3 +109,34 @@ def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(cli, failing, mo
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
     assert "Failed checks" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("saved_rate", "is_replaced"), [(Evidence(4, 10), True), (Evidence(9, 10), False)])
+def test_a_saved_failure_gets_the_shrunk_plan_unless_that_fails_less_often(
+    cli, failing, tmp_path, monkeypatch, limit_shrinking, saved_rate, is_replaced
+):
+    cwd, run = failing
+    limit_shrinking(attempts=3)
+    # Every other trial of the shrunk plan fails.
+    results = itertools.cycle([False, True])
+    monkeypatch.setattr(improvement, "_shows", lambda *_: next(results))
+    record = corpus.FailureRecord(
+        suite="s", signature=run["signature"], since="", found_by="", version=corpus.VERSION,
+        by_kind={trials.BEST: saved_rate}, needs_shrinking=True,
+    )  # fmt: skip
+    folder = corpus.save(
+        tmp_path / "failures", record, read_plan(cwd / run["run_dir"] / "plan.json")
+    ).directory
+    before = corpus.read(folder)
+    done = cli("shrink", folder, "--json", cwd=tmp_path)
+    after = corpus.read(folder)
+    assert done.json["saved"] is is_replaced
+    assert f"and the saved one in {saved_rate.reproduced} of 10 trials" in done.stderr
+    assert after.first_plan == before.first_plan
+    if is_replaced:
+        assert len(after.plan.ops) < len(before.plan.ops)
+        assert after.failure.by_kind[trials.BEST] == Evidence(2, 5)
+        assert cli("replay", folder, "--json", cwd=tmp_path).json["outcome"] == "identical"
+    else:
+        assert after == before
