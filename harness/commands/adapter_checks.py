@@ -266,7 +266,7 @@ class Verifier:
             return Answer("info", error=TIMED_OUT)
         return Answer(response["type"], response.get("value"), response.get("error") or "")
 
-    async def _retry(self, client: str, f: str, key: str, value: Any) -> Answer:
+    async def _retry(self, client: str, f: str, key: str | None, value: Any) -> Answer:
         """Repeat an operation until it succeeds, for up to `RETRY_S`: the system may still be recovering."""
         deadline = _now_s() + RETRY_S
         while True:
@@ -338,7 +338,7 @@ class Verifier:
         """Without a probe, at least open a connection."""
         what = "`connect` reaches a node"
         client = await self._open(await self._leader_first(), "register")  # it performs no operation of that
-        answer = await self._retry(client, CONNECT, "", None)
+        answer = await self._retry(client, CONNECT, None, None)
         if answer.type == "ok":
             return Finding(what, "ok")
         return Finding(what, "wrong", f"it ended with {_describe(answer)}", may_be_server=True)

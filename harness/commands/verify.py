@@ -123,10 +123,14 @@ def main(args: argparse.Namespace) -> int:
     # With a fixed seed, a step that fails on `virtual` fails again.
     # With low thresholds, the nodes log snapshots of their own, which the adapter's patterns must not match.
     thresholds = low_thresholds(config, 0) if sets_attribute(adapter, "snapshot_patterns") else {}
-    tried = config.replace(
-        workload=workloads[0] if workloads else suite.config.workload,
-        system_options=thresholds | config.system_options,
-    )
+    tried = config.replace(system_options=thresholds | config.system_options)
+    if workloads:
+        tried = tried.replace(workload=workloads[0])
+    else:
+        own = suite.config
+        tried = tried.replace(
+            workload=own.workload, workload_options=own.workload_options, checkers=own.checkers
+        )
     draft = prepare(Resolved(tried, explicit), "draft", times="ignored")
     plan = draft.plan(seed=0)
     clusters.check(plan)

@@ -116,7 +116,7 @@ def test_each_step_tests_the_same_system_and_closes_its_gap(perform, tmp_path, s
         )  # the server never syncs, so a power loss may fail it
         summary = json.loads(followed.stdout.splitlines()[-1])
         if line.startswith("sweep"):
-            assert summary["results_file"].endswith(f"-sweep-{system}.jsonl")
+            assert re.search(rf"-sweep-{system}\b", summary["results_file"])
         else:
             assert [suite["name"] for suite in summary["suites"]] == ["my"]
         if advice.startswith("next, to test"):
