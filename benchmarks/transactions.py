@@ -3,6 +3,7 @@
     python benchmarks/transactions.py                      10,000, 100,000 and 1,000,000 transactions of each
     python benchmarks/transactions.py --sizes 10000 --model snapshot-isolation --store snapshot
     python benchmarks/transactions.py --sizes 10000 --shapes 40 --seed 1 --only registers
+    python benchmarks/transactions.py --sizes 10000 100000 --growth --awdit BINARY
 
 Histories are made here. By default they have 20 clients, 4 micro-operations a transaction (half of them reads), and 10
 keys at a time, of which each is left for a new one after 32 writes, as Elle's generator does it. The stores are:
@@ -12,25 +13,35 @@ keys at a time, of which each is left for a new one after 32 writes, as Elle's g
     committed      lets each read see the latest commit
     lagging        is serializable, but read-only transactions use a replica that lags
 
-``--shapes`` draws the store, 5 to 50 clients, 10 to 10,000 keys and 2 to 15 micro-operations, with 1 % timeouts. Each
-shape is checked at the level that its store keeps, and the exit code is 1 if one is not valid.
+Times are of the check alone, in seconds of the clock and of the processor. Memory is the most that the process has
+held, with the history. Three options instead measure `splitbrain check` as a whole process, from a file. Their exit
+code is 1 if a history is not valid at the level that its store keeps.
 
-Times are of the whole check, in seconds of the clock and of the processor. Memory is
-the most that the process has held, with the history.
+    --shapes   draws the store, 5 to 50 clients, 10 to 10,000 keys and 2 to 15 micro-operations, with 1 % timeouts.
+               The *unit* is the time of the default history.
+    --growth   checks each store at two sizes, with 1,000 keys, 8 micro-operations and 1 % timeouts
+    --awdit    checks the default history in Plume's format, at read-committed and causal
 """
 
 from __future__ import annotations
 
 import argparse
 import bisect
+import collections
+import functools
 import gc
 import heapq
 import random
 import resource
+import statistics
+import tempfile
 import time
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 
-from splitbrain.checkers import History, Op
+from splitbrain.checkers import History, Op, encode_op
+from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 
@@ -181,35 +192,123 @@ def make(
     return History(lines, timed=True)
 
 
-def check_shapes(options: argparse.Namespace) -> int:
-    """Check random shapes, each at the level of its store."""
+def write_file(path: Path, size: int, arguments: dict) -> None:
+    history = make(size, **arguments)
+    encode = whole_command().plume_lines if path.suffix == ".plume" else encode_op
+    path.write_bytes(b"".join(map(encode, history.lines)))
+
+
+def file_of(folder: Path, name: str, size: int, **arguments) -> Path:
+    """Return a file with the history that `make` gives, and write it unless it exists."""
+    path = folder / name
+    if not path.exists():
+        with ProcessPoolExecutor(1) as pool:  # a child's peak memory starts at that of its parent
+            pool.submit(write_file, path, size, arguments).result()
+    return path
+
+
+@functools.cache
+def whole_command():
+    """Return the benchmark that measures processes."""
+    return module_from_file(Path(__file__).with_name("file_to_verdict.py"))
+
+
+def run_check(path: Path, model: str):
+    """Return the verdict, the CPU time and the memory of `splitbrain check`."""
+    measure = whole_command()
+    return measure.run([*measure.SPLITBRAIN, "check", path, "--model", model], measure.by_exit_code)
+
+
+def check_shapes(folder: Path, options: argparse.Namespace) -> bool:
+    """Check random shapes, each at the level of its store. Return whether all are valid."""
+    size = options.sizes[0]
+    easy = file_of(folder, f"easy-{size}.jsonl", size, lists=False)
+    unit_s = statistics.median(run_check(easy, "strict-serializable").cpu_s for _ in range(5))
     rng = random.Random(options.seed)
-    all_valid = True
-    print("| transactions | of | store | clients | keys | steps | verdict | s of the processor |")
+    runs = []
+    print("| of | store | clients | keys | steps | verdict | s | units |")
     print("|---|---|---|---|---|---|---|---|")
-    for _ in range(options.shapes):
+    for number in range(options.shapes):
         store = rng.choice(list(LEVELS))
         kind = options.only or rng.choice(("lists", "registers"))
-        check = check_list_append if kind == "lists" else check_rw_register
         shape = draw_shape(rng)
         seed = rng.randrange(1 << 30)
-        for size in options.sizes:
-            history = make(size, lists=kind == "lists", store=store, seed=seed, shape=shape)
-            worked = time.process_time()
-            verdict = check(history, model=LEVELS[store])
-            busy = time.process_time() - worked
-            all_valid &= verdict.valid == "valid"
-            cells = (
-                f"{size:,}",
-                kind,
-                store,
-                shape.clients,
-                shape.keys,
-                shape.steps,
-                verdict.valid,
-                f"{busy:.2f}",
-            )
-            print("|", " | ".join(map(str, cells)), "|", flush=True)
+        name = f"shape-{options.seed}-{number}-{kind}-{size}.jsonl"
+        path = file_of(folder, name, size, lists=kind == "lists", store=store, seed=seed, shape=shape)
+        run = run_check(path, LEVELS[store])
+        runs.append(run)
+        cells = [kind, store, shape.clients, shape.keys, shape.steps, run.verdict]
+        print("|", " | ".join(map(str, cells)), f"| {run.cpu_s:.2f} | {run.cpu_s / unit_s:.1f} |", flush=True)
+
+    units = [run.cpu_s / unit_s for run in runs]
+    verdicts = collections.Counter(run.verdict for run in runs)
+    print(
+        f"{dict(verdicts)}; the unit is {unit_s:.2f} s; the median is {statistics.median(units):.1f} units, and the "
+        f"slowest {max(units):.1f}"
+    )
+    return verdicts.keys() == {"valid"}
+
+
+def check_growth(folder: Path, options: argparse.Namespace) -> bool:
+    """Check each store at the first and the last size. Return whether all are valid."""
+    small, large = options.sizes[0], options.sizes[-1]
+    kind = options.only or "registers"
+    shape = Shape(keys=1000, steps=8, timeouts=0.01, retires_keys=False)
+    all_valid = True
+    print(f"| store | s for {small:,} | s for {large:,} | ratio | MB |")
+    print("|---|---|---|---|---|")
+    for store, model in LEVELS.items():
+        runs = []
+        for size in (small, large):
+            name = f"{store}-{kind}-{size}.jsonl"
+            path = file_of(folder, name, size, lists=kind == "lists", store=store, shape=shape)
+            runs.append(run_check(path, model))
+            all_valid &= runs[-1].verdict == "valid"
+        first, last = runs
+        print(
+            f"| {store} | {first.cpu_s:.2f} | {last.cpu_s:.2f} | {last.cpu_s / first.cpu_s:.1f} | "
+            f"{last.megabytes:.0f} |",
+            flush=True,
+        )
+    return all_valid
+
+
+def compare_with_awdit(folder: Path, options: argparse.Namespace) -> bool:
+    """Check one file in Plume's format with both programs. Return whether both find it valid."""
+    measure = whole_command()
+    size = options.sizes[-1]
+    path = file_of(folder, f"easy-{size}.plume", size, lists=False)
+    all_valid = True
+    for level in ("read-committed", "causal"):
+        awdit = [options.awdit, "check", "-i", level, path]
+        runners = {
+            "ours": functools.partial(run_check, path, level),
+            "AWDIT": functools.partial(measure.run, awdit, verdict_of_awdit),
+        }
+        found = measure.medians(runners, options.repeat)
+        all_valid &= all(run.verdict == "valid" for run in found.values())
+        print(f"{level}: {measure.row_of(path, found)}", flush=True)
+    return all_valid
+
+
+def verdict_of_awdit(code: int, output: str) -> str:
+    if code:
+        return "unknown"
+    return "valid" if "Consistent." in output else "invalid"
+
+
+def check_files(options: argparse.Namespace) -> int:
+    """Run the measurements of the whole command that the options ask for."""
+    all_valid = True
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = options.folder or Path(scratch)
+        folder.mkdir(parents=True, exist_ok=True)
+        if options.shapes:
+            all_valid &= check_shapes(folder, options)
+        if options.growth:
+            all_valid &= check_growth(folder, options)
+        if options.awdit:
+            all_valid &= compare_with_awdit(folder, options)
     return 0 if all_valid else 1
 
 
@@ -224,9 +323,12 @@ def main() -> int:
     parser.add_argument("--only", choices=("lists", "registers"))
     parser.add_argument("--shapes", type=int, help="check so many random shapes instead")
     parser.add_argument("--seed", type=int, default=1, help="of the shapes")
+    parser.add_argument("--growth", action="store_true", help="compare the first size with the last instead")
+    parser.add_argument("--awdit", metavar="BINARY", help="compare with AWDIT at the last size instead")
+    parser.add_argument("--folder", type=Path, help="keep the files here, and use those that are there")
     options = parser.parse_args()
-    if options.shapes:
-        return check_shapes(options)
+    if options.shapes or options.growth or options.awdit:
+        return check_files(options)
     print("| transactions | of | verdict | s | s of the processor | transactions a second | GB at most |")
     print("|---|---|---|---|---|---|---|")
     for size in options.sizes:
