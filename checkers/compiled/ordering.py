@@ -31,6 +31,13 @@ The search keeps a graph without cycles, and an order of its nodes that follows 
     5. If no decision is to blame, the cycles are a *contradiction*: no order exists. The search notes the transactions,
        waives the requirement, and goes on, so that the rest of the order is still a good guess.
 
+Repeated values
+    After `match_values`, a read is content with any version that has its value. If it fails and several have that
+    value, the search *picks* the one whose writer is nearest in the order, and then treats the read as above. A pick is
+    a decision too, and all edges for the read rest on it. The alternative to a pick is its *exclusion*. If every
+    version is excluded, the search blames the decisions behind the exclusions. Picks and exclusions are stored as edges
+    from a further node for each read to the version; that node has no place in the order.
+
 Nodes
     For a serial order, transaction t is node t. For snapshot isolation it is *split* into two nodes: 2t is its start,
     where it reads, and 2t + 1 its commit, where it writes. Each write is then a requirement too: no other writer of its
@@ -87,6 +94,12 @@ class OrderSearch:
     _writes: Ints  # the version that each write has made
     _is_waived: Ints  # for each requirement, whether a contradiction has ended the attempts to meet it
     _is_noted: Ints  # for each transaction, whether it is in one of the `contradictions`
+
+    # For repeated values. These columns are empty without `match_values`.
+    _value_of: Ints  # for each version, a number for its key and value
+    _alike_start: Ints  # for each such number, where its versions start in `_alike`
+    _alike: Ints
+    _excluded_in: Ints  # for each version, the value of `steps` when `_pick` last found it excluded
 
     # For each node:
     _begun: Ints  # the time at which its transaction began
@@ -152,6 +165,10 @@ class OrderSearch:
         self._writes = versions.writes
         self._is_waived = full(len(self._reads) + len(self._writes), 0)
         self._is_noted = full(len(begun), 0)
+        self._value_of = full(0, 0)
+        self._alike_start = full(0, 0)
+        self._alike = full(0, 0)
+        self._excluded_in = full(0, 0)
 
         # The first order: the nodes of the transactions that took effect, sorted by their estimates.
         nodes = len(begun) << split  # how many there are
@@ -203,6 +220,21 @@ class OrderSearch:
         self._postponed = full(nodes, NONE)
         self._blamed = Vector()
 
+    def match_values(self, value_of: Ints, alike_start: Ints, alike: Ints) -> None:
+        """Let each read see any version with the same value as its own. Call this before `run`."""
+        self._value_of = value_of
+        self._alike_start = alike_start
+        self._alike = alike
+        self._excluded_in = full(len(value_of), NONE)
+        self._first_edge = full(len(self._position) + len(self._reads), NONE)
+
+    def _is_repeated(self, version: int) -> bool:
+        """Whether a read of this version may as well see another."""
+        if len(self._value_of) == 0:
+            return False
+        value = self._value_of[version]
+        return self._alike_start[value + 1] - self._alike_start[value] > 1
+
     def _start_of(self, t: int) -> int:
         """Return the node in which transaction `t` reads: t, or 2t if it is split."""
         return t << self._split
@@ -240,7 +272,8 @@ class OrderSearch:
             self._require(NONE, self._start_of(t), self._commit_of(t))
         self._require_before(NONE, self._previous[t], t)
         for n in range(self._read_start[t], self._read_start[t + 1]):
-            self._require_before(n, self._writer_of[self._reads[n]], t)
+            if not self._is_repeated(self._reads[n]):
+                self._require_before(n, self._writer_of[self._reads[n]], t)
         # Each of its writes follows the write before it in the row. `before` is the index of that one in `_row`.
         for n in range(self._write_start[t], self._write_start[t + 1]):
             version = self._writes[n]
@@ -294,10 +327,20 @@ class OrderSearch:
             current = self._current[self._key_of[version]]
             if current == version or self._is_waived[n] == 1:
                 continue
+            self._blamed.size = 0
+            if self._is_repeated(version):
+                if self._value_of[current] == self._value_of[version]:
+                    continue
+                pick = self._pick_of(n)
+                if pick == NONE:
+                    self._pick(n, t)
+                    return True
+                version = self._target.items[pick]
+                self._blamed.append(pick)
             overwrite = self._commit_of(self._writer_of[current])
             writer = self._writer_of[version]
             if writer < 0:  # no write can come before the initial version
-                self._require(n, start, overwrite)
+                self._force(n, start, overwrite, NONE, NONE)
             else:  # either the read precedes the overwrite, or the overwrite precedes the writer
                 self._choose(n, start, overwrite, overwrite, self._start_of(writer))
             return True
@@ -313,6 +356,7 @@ class OrderSearch:
             if rival < 0 or self._is_waived[requirement] == 1:
                 continue
             if self._position[self._commit_of(rival)] > self._position[start]:
+                self._blamed.size = 0
                 # Either the rival commits before `t` starts, or `t` commits before the rival starts.
                 self._choose(
                     requirement, self._commit_of(rival), start, self._commit_of(t), self._start_of(rival)
@@ -337,14 +381,16 @@ class OrderSearch:
     def _choose(
         self, requirement: int, source: int, target: int, other_source: int, other_target: int
     ) -> None:
-        """Meet a requirement with one of two edges, both of which lead backwards in the present order."""
+        """Meet a requirement with one of two edges, both of which lead backwards in the present order.
+
+        The edge also rests on the decisions that are blamed already.
+        """
         distance = self._position[source] - self._position[target]
         other_distance = self._position[other_source] - self._position[other_target]
         if other_distance < distance:  # prefer the edge that moves less
             source, other_source = other_source, source
             target, other_target = other_target, target
 
-        self._blamed.size = 0
         if self._trace_and_blame_cycle(other_source, other_target):
             self._force(requirement, source, target, other_source, other_target)
         elif self._trace_and_blame_cycle(source, target):
@@ -357,13 +403,19 @@ class OrderSearch:
     def _force(
         self, requirement: int, source: int, target: int, other_source: int, other_target: int
     ) -> None:
-        """Add an edge that rests on the blamed decisions. While it would close a cycle, reverse the latest of them."""
-        while self._trace_and_blame_cycle(source, target):
+        """Add an edge that rests on the blamed decisions. While it would close a cycle, reverse the latest of them.
+
+        Without a `source`, no edge can meet the requirement, so the blamed decisions are in conflict already.
+        """
+        while source == NONE or self._trace_and_blame_cycle(source, target):
             if self._blamed.size == 0:
                 self._waive(requirement)
                 return
             decision = self._latest_blamed()
             self._retract(decision)
+            if self._source.items[decision] >= len(self._position):  # a pick; exclude its version
+                self._store_edge(NONE, self._source.items[decision], self._target.items[decision], NONE, NONE)
+                return
             # From here on, the edge to add is the alternative to that decision. If the first requirement still fails,
             # the execution of the order will come to it again.
             requirement = self._requirement.items[decision]
@@ -372,6 +424,55 @@ class OrderSearch:
             other_source = self._source.items[decision]
             other_target = self._target.items[decision]
         self._add_edge(requirement, source, target, other_source, other_target)
+
+    def _pick_of(self, read: int) -> int:
+        """Return the pick that holds for a read, or `NONE`."""
+        edge = self._first_edge[len(self._position) + read]
+        # No exclusion is added while a pick holds, so a pick is the head of the list. It alone rests on itself.
+        if edge != NONE and self._latest_decision.items[edge] == edge:
+            return edge
+        return NONE
+
+    def _pick(self, read: int, t: int) -> None:
+        """Pick a version for a read of transaction `t`, or reverse a decision if all are excluded."""
+        read_node = len(self._position) + read
+        stamp = self.steps
+        edge = self._first_edge[read_node]
+        while edge != NONE:
+            self._excluded_in[self._target.items[edge]] = stamp
+            edge = self._next_edge.items[edge]
+
+        start = self._start_of(t)
+        best = NONE
+        best_distance = NEVER
+        value = self._value_of[self._reads[read]]
+        for n in range(self._alike_start[value], self._alike_start[value + 1]):
+            self.steps += 1
+            version = self._alike[n]
+            writer = self._writer_of[version]
+            if writer == t or self._excluded_in[version] == stamp:
+                continue
+            position = -1  # an initial version precedes all nodes
+            if writer >= 0:
+                if self._ended[start] < self._begun[self._commit_of(writer)]:  # real time rules it out
+                    continue
+                position = self._position[self._commit_of(writer)]
+            distance = max(position - self._position[start], self._position[start] - position)
+            if distance < best_distance:
+                best = version
+                best_distance = distance
+
+        if best == NONE:
+            edge = self._first_edge[read_node]
+            while edge != NONE:
+                self._blame_edge(edge)
+                edge = self._next_edge.items[edge]
+            self._force(read, NONE, NONE, NONE, NONE)
+            return
+        self._blamed.append(self._source.size)  # a decision rests on itself
+        self._store_edge(read, read_node, best, NONE, NONE)
+        if self._writer_of[best] >= 0:
+            self._force(read, self._commit_of(self._writer_of[best]), start, NONE, NONE)
 
     def _latest_blamed(self) -> int:
         """Return the latest of the blamed decisions, or `NONE`."""
@@ -492,10 +593,13 @@ class OrderSearch:
             self._premise_nodes.append(node)
             self._premise_edges.append(edge)
             node = self._path_node[node]
-            if edge == NONE:
-                continue
-            for n in range(self._decisions_start.items[edge], self._decisions_start.items[edge + 1]):
-                self._blame(self._decisions.items[n])
+            if edge != NONE:
+                self._blame_edge(edge)
+
+    def _blame_edge(self, edge: int) -> None:
+        """Blame the decisions on which an edge rests."""
+        for n in range(self._decisions_start.items[edge], self._decisions_start.items[edge + 1]):
+            self._blame(self._decisions.items[n])
 
     def _blame(self, decision: int) -> None:
         """Add a decision to the blamed ones, unless it is among them."""
@@ -505,10 +609,10 @@ class OrderSearch:
                 return
         self._blamed.append(decision)
 
-    def _add_edge(
+    def _store_edge(
         self, requirement: int, source: int, target: int, other_source: int, other_target: int
     ) -> None:
-        """Add an edge that rests on the blamed decisions. The last sweep must have found that it closes no cycle."""
+        """Store an edge that rests on the blamed decisions, and link it to its source."""
         self._next_edge.append(self._first_edge[source])
         self._first_edge[source] = self._source.size  # the number of the new edge
         self._source.append(source)
@@ -523,6 +627,11 @@ class OrderSearch:
         # All premises that were recorded since the previous edge now belong to this one.
         self._premises_start.append(self._premise_nodes.size)
 
+    def _add_edge(
+        self, requirement: int, source: int, target: int, other_source: int, other_target: int
+    ) -> None:
+        """Store an edge, and let the order follow it. The last sweep must have found that it closes no cycle."""
+        self._store_edge(requirement, source, target, other_source, other_target)
         first = self._position[target]
         last = self._position[source]
         if first > last:  # the order follows the edge already

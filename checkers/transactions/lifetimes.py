@@ -50,12 +50,14 @@ _BEFORE_ALL = -1  # a time before every call, at which the initial keys count as
 _SLACKS = (32, 256)
 
 
+def keeps_real_time(model: str) -> bool:
+    """Whether a model, or one of several that are joined, demands real time."""
+    return any(name != "causal" and "G0-realtime" in forbids(name) for name in models_in(model))
+
+
 def slacks_of(model: str) -> tuple[int, ...]:
-    """Return the slacks that are worth a try; none if the model demands real time."""
-    for name in models_in(model):
-        if name != "causal" and "G0-realtime" in forbids(name):
-            return ()
-    return _SLACKS
+    """Return the slacks with which narrowed ranges are worth a try."""
+    return () if keeps_real_time(model) else _SLACKS
 
 
 def loosened(transactions: Sequence[Transaction], slack: int, model: str) -> Sequence[Transaction]:

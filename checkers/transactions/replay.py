@@ -108,14 +108,6 @@ def likely_views(
     return _Replay(transactions, initial, has_snapshots=True, forced_max=FORCED_MAX).views
 
 
-def exact_views(
-    transactions: Sequence[Transaction], initial: Callable[[Any], Hashable], *, has_snapshots: bool
-) -> dict[int, View] | None:
-    """Like `likely_views`, but return None as soon as the search would have to force a transaction."""
-    search = _Replay(transactions, initial, has_snapshots=has_snapshots, forced_max=0)
-    return None if search.forced else search.views
-
-
 class _Replay:
     """One search, which runs when it is created. `t` is always the number of a transaction.
 

@@ -8,6 +8,7 @@ These steps come first, because one of them decides nearly every history:
     - A *guess* at all choices may pass. It comes from a replay in real time (`checkers.transactions.replay`).
     - The history may be invalid without any choice, or with only those that have a single label.
     - It may break an invariant of all orders (`checkers.transactions.invariants`).
+    - A second guess may pass, from an order that need not keep real time (`checkers.transactions.value_order`).
     - A linearization satisfies every model, and a sequentially consistent order every model without real time.
 
 Then a search over choices learns from conflicts, like a SAT solver. An invalid set of choices is shrunk to a
@@ -31,8 +32,8 @@ from splitbrain.checkers.transactions import TransactionHistory, causal
 from splitbrain.checkers.transactions.invariants import broken_invariant
 from splitbrain.checkers.transactions.isolation import forbids, models_in
 from splitbrain.checkers.transactions.labels import Choices, LabelledHistory
-from splitbrain.checkers.transactions.lifetimes import loosened, slacks_of
-from splitbrain.checkers.transactions.replay import exact_views, likely_views
+from splitbrain.checkers.transactions.replay import likely_views
+from splitbrain.checkers.transactions.value_order import ordered_views
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.sequential import check_sequential
 
@@ -62,7 +63,10 @@ def check_repeated(
 
 
 class _Steps:
-    """The steps of one check. Each returns the verdict if it decides the history, and else None."""
+    """The steps of one check. Each returns the verdict if it decides the history, and else None.
+
+    `base` is always the verdict without any choice.
+    """
 
     def __init__(
         self, history: History, check: Callable[[History], Verdict], budget: Budget, model: str, allow: str
@@ -87,11 +91,10 @@ class _Steps:
     def verdict(self) -> Verdict:
         """Run the steps until one decides, the cheap ones first."""
         labelled = self._labelled
-        # The search for a linearization takes only plain registers. Under real time, it replaces the first guess.
-        may_linearize = self._has_real_time and not self._is_rewritten
-        guesses_first = self._is_rewritten or not (labelled.has_lists or may_linearize)
-        if guesses_first and (verdict := self._by_guess()) is not None:
-            return verdict
+        if self._is_rewritten or not labelled.has_lists:
+            verdict = self._by_replay()
+            if verdict is not None:
+                return verdict
 
         base = self._check(labelled.history({}))  # no choice is made, so all ambiguous reads are omitted
         is_open = base.valid == "valid" or base.code == "nothing-to-check"
@@ -99,23 +102,14 @@ class _Steps:
             return self._for_all_choices(base)
 
         if not labelled.has_lists:
-            if may_linearize and (verdict := self._by_serial_order(base)) is not None:
-                return verdict
-            if (verdict := self._by_invariants(base)) is not None:
-                return verdict
-            if not guesses_first and (verdict := self._by_guess()) is not None:
-                return verdict
-            if (verdict := self._by_forced_choices()) is not None:
-                return verdict
-            if (verdict := self._by_guess_with_slack()) is not None:
-                return verdict
-            may_serialize = not self._has_real_time and not self._is_rewritten
-            if may_serialize and (verdict := self._by_serial_order(base)) is not None:
-                return verdict
+            for step in (self._by_invariants, self._by_forced_choices, self._by_order, self._by_serial_order):
+                verdict = step(base)
+                if verdict is not None:
+                    return verdict
         return self._for_all_choices(_Search(labelled, self._check, self._budget).run(base))
 
-    def _by_guess(self) -> Verdict | None:
-        """Try the likely choices."""
+    def _by_replay(self) -> Verdict | None:
+        """Try the choices of a replay in real time."""
         labelled = self._labelled
         # Up to read-committed, the first labels suffice without a replay.
         if not labelled.has_lists and not self._forbidden.isdisjoint(("OTV", "lost-update")):
@@ -125,24 +119,24 @@ class _Steps:
                 )
         return self._pass_of_likely_choices()
 
-    def _by_guess_with_slack(self) -> Verdict | None:
-        """Try the choices of a replay in which reads may be stale."""
+    def _by_order(self, _base: Verdict) -> Verdict | None:
+        """Try the choices of an order that keeps as much of real time as it can."""
         labelled = self._labelled
-        for slack in slacks_of(self._model):
-            with collector_paused():
-                transactions = loosened(labelled.transactions, slack, self._model)
-                views = exact_views(transactions, labelled.initial_value, has_snapshots=self._has_snapshots)
-            if views is not None:
-                labelled.views = views
-                return self._pass_of_likely_choices()
-        return None
+        with collector_paused():
+            views = ordered_views(
+                labelled.transactions, labelled.initial_value, self._model, has_snapshots=self._has_snapshots
+            )
+        if views is None:
+            return None
+        labelled.views = views
+        return self._pass_of_likely_choices()
 
     def _pass_of_likely_choices(self) -> Verdict | None:
         with collector_paused():
             verdict = self._check(self._labelled.history(self._labelled.likely_choices()))
         return self._for_all_choices(verdict) if verdict.valid == "valid" else None
 
-    def _by_forced_choices(self) -> Verdict | None:
+    def _by_forced_choices(self, _base: Verdict) -> Verdict | None:
         """Look for a violation with the choices that have a single label."""
         forced = self._labelled.forced_choices()
         if not forced:
@@ -151,7 +145,7 @@ class _Steps:
         return self._for_all_choices(verdict) if verdict.valid == "invalid" else None
 
     def _by_invariants(self, base: Verdict) -> Verdict | None:
-        """Look for a broken invariant. `base` is the verdict without any choice."""
+        """Look for a broken invariant."""
         if self._allow:
             return None
         anomaly = broken_invariant(self._labelled.transactions, self._history.initial, self._forbidden)
@@ -171,7 +165,9 @@ class _Steps:
         )
 
     def _by_serial_order(self, base: Verdict) -> Verdict | None:
-        """Search for a serial order of the original values. `base` is the verdict without any choice."""
+        """Search for a serial order of the original values."""
+        if self._is_rewritten:  # the searches take only plain registers
+            return None
         serial = forbids("strong-serializable" if self._has_real_time else "strong-session-serializable")
         # Finding no serial order proves a violation only if the model is exactly serializability. It proves nothing if
         # the history has an initial value: a read of null then stands for that value, which the search does not know.

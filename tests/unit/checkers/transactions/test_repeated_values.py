@@ -11,6 +11,7 @@ from splitbrain.checkers.transactions import transactions_of
 from splitbrain.checkers.transactions.invariants import broken_invariant
 from splitbrain.checkers.transactions.isolation import forbids
 from splitbrain.checkers.transactions.labels import LabelledHistory
+from splitbrain.checkers.transactions.value_order import ordered_views
 
 pytestmark = pytest.mark.filterwarnings("ignore:weak pass")
 BENCHMARKS = Path(__file__).parents[4] / "benchmarks"
@@ -127,6 +128,30 @@ def test_a_correct_store_with_three_values_passes(store):
     history = benchmark.make(300, lists=False, store=store, shape=shape)
     model = benchmark.LEVELS[store].removeprefix("strict-").removeprefix("strong-")
     assert check(history, model, budget=NO_SEARCH).valid == "valid"
+
+
+@pytest.mark.integration
+def test_a_store_that_lags_passes_without_real_time():
+    benchmark = module_from_file(BENCHMARKS / "transactions.py")
+    shape = benchmark.Shape(clients=8, keys=6, steps=3, timeouts=0.01, retires_keys=False, values=2)
+    history = benchmark.make(100, lists=False, store="lagging", seed=100, shape=shape)
+    assert check(history, "strict-serializable", budget=NO_SEARCH).valid == "invalid"
+    assert check(history, "strong-session-serializable", budget=NO_SEARCH).valid == "valid"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("has_snapshots", [False, True])
+def test_the_search_finds_an_order_whenever_there_is_one(has_snapshots):
+    """It must try every write of a value, also after it has retracted others."""
+    benchmark = module_from_file(BENCHMARKS / "transactions.py")
+    shape = benchmark.Shape(clients=12, keys=4, steps=4, timeouts=0.05, retires_keys=False, values=3)
+    store = "snapshot" if has_snapshots else "serializable"
+    for seed in range(10):
+        transactions = transactions_of(benchmark.make(40, lists=False, store=store, seed=seed, shape=shape))
+        views = ordered_views(
+            transactions, lambda _: None, "strict-serializable", has_snapshots=has_snapshots
+        )
+        assert views is not None, seed
 
 
 @pytest.mark.integration
