@@ -294,7 +294,8 @@ def locate(check: Check, default: Failure, ops: Sequence[Op], _record: RunRecord
 
 
 def _is_near_miss(stall: Stall) -> bool:
-    return stall.bound_s is not None and stall.seconds > NEAR_MISS_SHARE * stall.bound_s
+    """Without a bound, a stall is compared with the least one. Or else a long partition's outage would hide it."""
+    return stall.seconds > NEAR_MISS_SHARE * (stall.bound_s or Config().liveness_bound_s)
 
 
 def _is_part_of(stall: Stall, outage: Outage) -> bool:
@@ -314,7 +315,8 @@ def pass_lines(figures: Exercise) -> Iterator[str]:
         parts = (outage.summary(), outage.no_bound, "" if is_known else "that of some runs is not known")
         yield f"longest outage: {'; '.join(filter(None, parts))}"
     if stall is not None and _is_near_miss(stall) and not (outage and _is_part_of(stall, outage)):
-        yield f"note: a healthy majority stalled: {stall.summary()}"
+        no_limit = "" if stall.bound_s else "; no limit applied"
+        yield f"note: healthy nodes stalled too: {stall.summary()}{no_limit}"
     disruptions = []
     for kind, (text, noun) in _DISRUPTIONS.items():
         if count := figures.disruptions.get(kind):

@@ -273,6 +273,13 @@ def test_a_campaign_names_the_basic_check_of_its_longest_outage():
     assert "in basic check elections" in next(pass_lines(tally.exercise))
 
 
+def test_a_longer_outage_does_not_hide_an_unjudged_stall():
+    stall = progress(outage, failover_s=0).longest
+    other = longest_outage(lambda at_s, *_: 1 < at_s < 19)
+    _, note = pass_lines(Exercise(load_s=40, searched_s=40, longest_stall=stall, longest_outage=other))
+    assert "no update succeeded for 12.0 s" in note
+
+
 def test_no_outage_is_claimed_only_after_a_search():
     assert longest_outage(lambda *_: False) is None
     searched, unsearched = Exercise(load_s=40, searched_s=40), Exercise(load_s=40)
