@@ -278,6 +278,11 @@ def bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryE
         return not_utf8(raw, number, source)
     # If even the first line is no event, the file is probably not a history at all.
     kind = NoHistoryError if number == 1 else HistoryError
+    missing = re.fullmatch(r"Object missing required field (`\w+`)", reason)
+    if missing and number == 1:
+        return kind(
+            f"{source}: the layout is not a known one, since line 1 has no field {missing[1]}: {text!r}"
+        )
     return kind(
         f"{source}: line {number}{column} is not a history event ({reason}): {text!r}; correct or remove it"
     )

@@ -46,6 +46,7 @@ from splitbrain.checkers.interpret.fields import RESERVED, FieldMapping, word
 from splitbrain.checkers.interpret.fields.field_table import Columns
 from splitbrain.checkers.interpret.fields.vocabulary import (
     is_condition_name,
+    is_creating,
     leaf,
     may_hold_answers,
     outcome_of,
@@ -53,8 +54,6 @@ from splitbrain.checkers.interpret.fields.vocabulary import (
     states_condition,
 )
 
-#: The names of operations that write only if the key is absent.
-_CREATING_F = r"(?:set|put|write|insert)_?(?:nx|if_?(?:absent|not_?exists?))"
 #: The names of fields that require an absent key: the first if they are true, the second if they are "*", as in HTTP.
 _ABSENCE_FLAG = r"nx|(?:only_?)?if_?(?:absent|not_?exists?)|create_?only"
 _ABSENCE_PATTERN = r"if_?none_?match"
@@ -73,7 +72,7 @@ def may_have_conditions(fs: Collection[str], names: Collection[str], mapping: Fi
     # Each of `mapping.sources` is an option --field ROLE=NAME. With --field old=NAME, a removal may expect a value.
     if not REMOVALS.isdisjoint(fs) and any(source.role == "old" for source in mapping.sources):
         return True
-    return any(map(_is_creating, fs)) or any(map(is_condition_name, names))
+    return any(map(is_creating, fs)) or any(map(is_condition_name, names))
 
 
 def as_cas(
@@ -119,6 +118,9 @@ def as_cas(
     styles = {}
     for f, successes in successes_by_f.items():
         are_echoes = all(same(events[at].value, events[invocation_of[at]].value) for at in successes)
+        # The user may declare that results are observations. Whole records have them in a column, which is kept.
+        if "previous_values" in mapping.ignored and not is_whole:
+            are_echoes = False
         _bits_to_flags(events, columns, successes)
         styles[f] = _RefusalStyle(
             results_are_echoes=are_echoes,
@@ -141,7 +143,8 @@ def as_cas(
             events[completed] = replace(op, f="cas", value=change, type="fail", error="mismatch")
             if _is_bare_failure(op):
                 note = _REFUSAL_NOTE
-        elif op.type == "ok" and not style.results_are_echoes:  # it keeps its result, such as true or "OK"
+        elif op.type == "ok" and (not style.results_are_echoes or _has_cell(columns, completed, op.value)):
+            # It keeps its result, such as true or "OK", or its own value if the file states that as the result.
             events[completed] = replace(op, f="cas")
         else:
             events[completed] = replace(op, f="cas", value=change)
@@ -176,12 +179,6 @@ class _RefusalStyle:
         return False  # the file itself says that the outcome is unknown
 
 
-def _is_creating(f: str) -> bool:
-    """Whether the name of an operation says that it writes only an absent key, as ``setnx`` does."""
-    # `word` gives any value a plain spelling: "set_nx" for ":Set-NX", and "true" for True.
-    return re.fullmatch(_CREATING_F, word(f)) is not None
-
-
 def _bits_to_flags(events: list[Op], columns: dict[str, list[Any]], positions: Sequence[int]) -> None:
     """Turn the results at these positions into booleans if all are 1 or 0, as those of Redis are."""
     if _are_bits(events[position].value for position in positions):
@@ -213,6 +210,13 @@ def _acknowledge_silent_kinds(
     for kind in kinds:
         for at in kind:
             events[at] = replace(events[at], value=values[at])
+
+
+def _has_cell(columns: Columns, position: int, value: Any) -> bool:
+    """Whether a column of results has this value, which is no flag, at this position."""
+    if value is None or value in (0, 1):
+        return False
+    return any(may_hold_answers(name) and same(column[position], value) for name, column in columns.items())
 
 
 def _says_yes(result: Any) -> bool:
@@ -318,7 +322,7 @@ class _Conditions:
 
         # Without such a field, the name of the operation or the user's mapping may still state a condition.
         if not names:
-            if _is_creating(op.f):
+            if is_creating(op.f):
                 return [None, op.value]
             if op.f in REMOVALS:
                 for olds in self._mapped_olds:
@@ -337,7 +341,7 @@ class _Conditions:
             needs_absence = requires_absence(name, condition) and name not in self._constant_fields
         expects_value = name in self._expecting and condition != "*"  # "*" matches any value
 
-        if needs_absence and (op.f in _STORING or _is_creating(op.f)):  # rule 1
+        if needs_absence and (op.f in _STORING or is_creating(op.f)):  # rule 1
             change = [None, op.value]
         elif expects_value and op.f in _STORING:  # rule 2
             change = [condition, op.value]
@@ -362,6 +366,6 @@ def _written_values(events: Sequence[Op]) -> set[Hashable]:
     """Return the values that writes store, except those that stand for "no value" or "any value" in a condition."""
     written = set()
     for op in events:
-        if op.type == "invoke" and (op.f in _STORING or _is_creating(op.f)):
+        if op.type == "invoke" and (op.f in _STORING or is_creating(op.f)):
             written.add(hashable(op.value))
     return written - {None, "", "*"}

@@ -80,7 +80,10 @@ def may_need_converter(message: str) -> bool:
 
 def draft_for(message: str, data: bytes, name: str) -> str:
     """Return a converter for the file `name`, which was refused with `message`; "" if its `data` suggests none."""
-    file_format, records = _records_of(data, name)
+    file_format, records = _records_of(data, name, is_unrecognized="unrecognized history format" in message)
+    member = _member_with_records(records)
+    if member is not None:
+        records = records[0][member][:_RECORDS_MAX]
     rows = [dict(_cells(record)) for record in records]
     paths = list(dict.fromkeys(path for row in rows for path in row))
     if len(rows) < 2 or not paths or len(paths) > _COLUMNS_MAX:
@@ -97,25 +100,43 @@ def draft_for(message: str, data: bytes, name: str) -> str:
         helpers = ["import json\n", _DECIDE, _CELL_OF_LINE]
     else:
         helpers = [_DECIDE, _CELL_OF_RECORD]
-    source = "\n".join([*helpers, *draft.lines()])
+    if member is None:
+        lines = list(draft.lines("convert"))
+    else:
+        lines = [*draft.lines("convert_one"), "", "def convert(document):"]
+        lines.append(f"    return [one for one in map(convert_one, document[{json.dumps(member)}]) if one]")
+    source = "\n".join([*helpers, *lines])
     return (
         "# A converter for this file. Save it without any margin as layout.py, replace each call of "
         f"decide,\n# and give --convert layout.py:convert --format {file_format}\n{source}"
     )
 
 
-def _records_of(data: bytes, name: str) -> tuple[str, list[Mapping[Any, Any]]]:
+def _member_with_records(records: Sequence[Mapping[Any, Any]]) -> str | None:
+    """If the file is one object with one list of objects, as ``{"steps": [...]}`` is, return that list's name."""
+    if len(records) != 1:
+        return None
+    members = []
+    for name, value in records[0].items():
+        if isinstance(value, list) and value and all(isinstance(item, Mapping) for item in value):
+            members.append(str(name))
+    return members[0] if len(members) == 1 else None
+
+
+def _records_of(data: bytes, name: str, *, is_unrecognized: bool) -> tuple[str, list[Mapping[Any, Any]]]:
     """Return the format, and the cells of the first records by name; none if the file cannot be split so."""
     if len(data) > _BYTES_MAX:
         data = data[: data.rfind(b"\n", 0, _BYTES_MAX) + 1]
     detected = format_of_head(data[:HEAD_BYTES].decode("utf-8", "replace"))
     # A text of no known format is a table with unfamiliar names, or else a log.
-    for file_format in [detected] if detected else ["csv", "text"]:
+    for file_format in [detected] if detected and not is_unrecognized else ["csv", "text"]:
         with suppress(HistoryError):
             records = split_records(Text(data, False), file_format, name).records[:_RECORDS_MAX]
             if file_format == "text":
                 records = list(map(_words, records))
-            if records and all(isinstance(record, Mapping) for record in records) and len(records[0]) >= 3:
+            if not records or not all(isinstance(record, Mapping) for record in records):
+                continue
+            if max(map(len, records)) >= 3 or _member_with_records(records) is not None:
                 return file_format, list(records)
     return "", []
 
@@ -179,8 +200,10 @@ class _Draft:
             end = end_of(field_of(path[-1]))
             if end is not None:
                 (calls if end.is_call else returns).append(path)
-        self._start = calls[0] if len(calls) == 1 else None
-        self._end = returns[0] if len(returns) == 1 else None
+        self._has_both_times = len(calls) == len(returns) == 1
+        # A column "call" may hold the names of the operations.
+        self._start = calls[0] if len(calls) == 1 and calls[0] != self._name else None
+        self._end = returns[0] if len(returns) == 1 and self._follows_start(returns[0]) else None
 
         #: In a file with a record for each invocation and each completion, the column that tells them apart.
         self._type = None
@@ -197,6 +220,19 @@ class _Draft:
                 self._common.append(path)
         self._settled = known.union(self._common)
 
+    def _follows_start(self, path: _Path) -> bool:
+        """Whether a column is mostly at or after the time of the call. A name such as "ret" may be a return code."""
+        if self._start is None:
+            return False
+        pairs = [(row[self._start], row[path]) for row in self._rows if self._start in row and path in row]
+        later_count = 0
+        for start, end in pairs:
+            try:
+                later_count += float(end) >= float(start)
+            except (TypeError, ValueError, OverflowError):  # dates and times of day begin with a digit
+                later_count += str(end)[:1].isdigit()
+        return 2 * later_count >= len(pairs)
+
     def names_operations(self) -> bool:
         """Whether a column holds the names of the operations."""
         return self._name is not None
@@ -205,7 +241,7 @@ class _Draft:
         """Whether the readers know the fields with the name of an operation, and with its type or its times."""
         if self._named(NAMES.__contains__) is None:
             return False
-        return self._named("type".__eq__) is not None or bool(self._start and self._end)
+        return self._named("type".__eq__) is not None or self._has_both_times
 
     def _moment(self, path: _Path | None, question: str = "") -> str:
         """Return the expression for a time. A time of day gets a date, which a converter must give."""
@@ -220,14 +256,14 @@ class _Draft:
     def _column_of_operations(self) -> _Path | None:
         """Return the first column of which most values are known operations."""
         for path in self._paths:
-            names = {usual_name(word(row.get(path))) for row in self._rows}
+            names = {usual_name(word(row.get(path)).rstrip(";")) for row in self._rows}
             if 2 * len(names & {*OPERATIONS, *STATEMENTS, *CONTROLS}) > len(names):
                 return path
         return None
 
-    def lines(self) -> Iterator[str]:
-        """Yield the lines of the function."""
-        yield "def convert(record):"
+    def lines(self, function: str) -> Iterator[str]:
+        """Yield the lines of the function with this name."""
+        yield f"def {function}(record):"
         yield f"    # The columns are {', '.join(map(_title, self._paths))}."
         yield f"    name = {_cell(self._name, 'the name of the operation')}"
         for path in self._common:

@@ -259,11 +259,14 @@ class Grouping:
             has_steps = call.status == "ok" and call.key is None and is_transaction(call.result)
             if has_steps:  # its result is already a list of steps
                 return list(call.result)
+            renaming = f"if the field op holds the names and it is a write, give --field f=op:{call.f}=write"
+            if self._history.format == "memory":
+                renaming = "have the converter or the recording code return one of those as its f"
             raise error_at(
                 self._history,
                 call,
-                "is no read, write, delete or scan of a transaction; name a model that takes it, or rename it: "
-                f"if the field op holds the names and it is a write, give --field f=op:{call.f}=write",
+                f"is no read, write, delete or scan of a transaction; name a model that takes it, or rename it: "
+                f"{renaming}. An aggregate such as COUNT(*) cannot be checked; record its rows as a scan",
             )
         kind = STATEMENTS[call.f]
         try:

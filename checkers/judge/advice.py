@@ -6,6 +6,7 @@ A rival is an `Alternative` of an `Assumption` that has `is_advice` set; `checke
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from splitbrain.checkers.budget import now_s
@@ -67,6 +68,32 @@ def advice_on(
         elif validity != verdict.valid:
             return [*notes, f"the history is {validity} with {rival.option}; use that option {rival.meaning}"]
     return notes
+
+
+def notes_on_missed_commits(history: History, verdict: Verdict, request: Request) -> list[str]:
+    """Return a note if a log of statements passes only because its level ignores sessions or real time."""
+    if verdict.valid != "valid" or not history.origin.has_statements or len(history) > RIVAL_LINES_MAX:
+        return []
+    if verdict.checker not in ("rw-register", "list-append"):
+        return []
+    from splitbrain.checkers.transactions.isolation import MODELS, canonical  # noqa: PLC0415 - only for transactions
+
+    level = canonical(verdict.model)
+    base = level.removeprefix("strong-session-")
+    if f"strong-{base}" not in MODELS:  # it has real time already, or no such form
+        return []
+    rivals = {f"strong-{base}": "a transaction missed a commit that had finished before it began"}
+    if level == base and history.names_processes:
+        own = "a client missed its own earlier commit, or one that it had already seen"
+        rivals = {f"strong-session-{base}": own, **rivals}
+    for model, finding in rivals.items():
+        seconds = min(request.budget.seconds_left(), _RIVAL_SECONDS) / 2
+        trial = replace(request.brief(), budget=replace(request.budget, seconds=seconds, started_s=now_s()))
+        call = CheckerCall(verdict.checker, {"model": model})
+        with suppress(ValueError):  # the history lacks what that model needs
+            if seconds > 0 and by_target(history, call, trial).verdicts[0].valid == "invalid":
+                return [f"{finding}. {verdict.model} permits that; --model {model} forbids it"]
+    return []
 
 
 def notes_on_shared_revision(history: History, model: Model | None) -> list[str]:

@@ -33,7 +33,7 @@ from splitbrain.checkers.interpret.in_memory import interpreted
 from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
 from splitbrain.checkers.interpret.row_evidence import TrustedZeros, ZeroCounts
 from splitbrain.checkers.interpret.statements import GROUPED_NOTE
-from splitbrain.checkers.judge.advice import advice_on, notes_on_shared_revision
+from splitbrain.checkers.judge.advice import advice_on, notes_on_missed_commits, notes_on_shared_revision
 from splitbrain.checkers.judge.choice import (
     Choice,
 )
@@ -382,6 +382,7 @@ def _decide_one(history: History, choice: Choice, request: Request) -> Judgement
         judged = judged.noting(
             advice_on(history, choice.assumptions, limited_by_evidence(judged.verdicts[0], history), request)
         )
+        judged = judged.noting(notes_on_missed_commits(history, judged.verdicts[0], request))
     if choice.test is None:
         return judged
     return replace(

@@ -286,12 +286,47 @@ def with_plain_results(history: History, model: str, *, is_named: bool) -> Histo
             if answers and (f in observed or (f == "delete" and not observed))
             else {}
         )
-        for (_, op), result in zip(answers, _plain_results(answers, flags, observed), strict=True):
+        results = _plain_results(answers, flags, observed)
+        if "previous_values" in history.ignored and not flags:  # then its new value acknowledges no cas
+            for number, answer in enumerate(answers):
+                if _returns_operand(answer, 1):
+                    results[number] = answer.completion.value
+        for (_, op), result in zip(answers, results, strict=True):
             is_refused = f == "cas" and bool(flags) and result is False
             plain[id(op)] = (
                 replace(op, type="fail", error="mismatch") if is_refused else replace(op, value=result)
             )
     return history.with_lines([plain.get(id(op), op) for op in history.lines]) if plain else history
+
+
+def new_values_as_successes(history: History, plain: History) -> list[Op]:
+    """Return each completion of a cas that returned its new value, and that `plain` has as a mere acknowledgment."""
+    replaced = []
+    if "cas" in history.client_fs():
+        acknowledged = {op.index for _, op in answers_of(plain, "cas") if op.value == NO_RESULT}
+        for answer in answers_of(history, "cas"):
+            if _returns_operand(answer, 1) and answer.completion.index in acknowledged:
+                replaced.append(answer.completion)
+    return replaced
+
+
+def possible_refusals(history: History, f: str, known: Collection[str]) -> list[Op]:
+    """Return the successful completions of `f` whose result may say that the operation had no effect.
+
+    That is a cas that returns another value than its operands, or a write with an odd result among acknowledgments.
+    """
+    if f != "cas" and f not in WRITES:
+        return []
+    answers = list(answers_of(history, f))
+    written = written_values(history)
+    if not evidence_of(history, f, known) or _truth_values(history, answers, written):
+        return []
+    odd = [one for one in answers if not one.is_silent and not is_acknowledgment(one.completion.value)]
+    if f == "cas":
+        return [one.completion for one in odd if not (_returns_operand(one, 0) or _returns_operand(one, 1))]
+    if 2 * len(odd) > len(answers):
+        return []
+    return [op for _, op in odd if hashable(op.value) not in written]  # a written one is a previous value
 
 
 def _observing_updates(history: History, known: Collection[str], *, is_named: bool) -> set[str]:

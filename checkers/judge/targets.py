@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -42,13 +42,14 @@ from splitbrain.checkers.judge.leniency import (
     unchecked_atomicity,
     unchecked_revisions,
 )
-from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
+from splitbrain.checkers.judge.results import possible_refusals, with_plain_results, with_unwrapped_results
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.judge.usage import (
     assumption_on,
     assumptions_on_nulls,
     models_checking,
     only_acknowledged,
+    unchecked_new_values,
     unchecked_parts,
 )
 from splitbrain.checkers.linear import check_linearizable, scans
@@ -195,6 +196,8 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     # With unchecked data, the judge tries a model that checks the results instead.
     if is_built_in and not any(unchecked.values()):
         _expect_clear_flags(history, model, uses, verdict, request)
+        if verdict.valid == "invalid":
+            _expect_no_refusals(history, model, uses, unchecked, request)
     if verdict.valid != "valid":
         return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
 
@@ -207,6 +210,10 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     for part in list(unchecked):
         if _are_true_misses(part, history, model, request):
             del unchecked[part]
+    if model.name == REPORTING_KV:
+        for new_values in unchecked_new_values(history, plain):  # it names the option that checks them
+            unchecked = {part: doubt for part, doubt in unchecked.items() if part.f != "cas"}
+            unchecked[new_values] = None
     unchecked |= dict.fromkeys(excused_parts(plain, model, passes_model))
     if not request.is_sequential:
         unchecked |= dict.fromkeys(unchecked_atomicity(plain, model, passes_history))
@@ -257,6 +264,39 @@ def _expect_clear_flags(
         other = _by_model(rejected, model, request.brief())
         if (other.valid == "valid") != is_pass:
             raise refusal(history, flag_message(flags[0], verdict.valid, other.valid))
+
+
+def _expect_no_refusals(
+    history: History, model: Model, uses: Mapping[str, Use], parts: Iterable[Unchecked], request: Request
+) -> None:
+    """Reject a violation that rests on taking operations for successes whose ignored results may say otherwise.
+
+    Raises:
+        AmbiguousHistoryError: the history is valid if those operations had no effect.
+    """
+    suspects: list[Op] = []
+    options: list[str] = []
+    for part in parts:
+        if part.part == "results" and (found := possible_refusals(history, part.f, uses)):
+            suspects += found
+            options += part.options if part.f == "cas" else ()
+    if not suspects:
+        return
+    failed = {
+        id(op): structs.replace(op, type="fail", error="mismatch" if op.f == "cas" else None)
+        for op in suspects
+    }
+    other = history.with_lines([failed.get(id(op), op) for op in history.lines])
+    if not _passes(with_plain_results(other, model.name, is_named=request.is_named), model, request):
+        return
+    first = suspects[0]
+    by_model = "".join(f"use {option} if a cas returns the value that it found, " for option in options)
+    raise refusal(
+        history,
+        f"the {first.f} at index {first.index} returned {show(freeze(first.value), 40)}, which the model "
+        f"{model.name} ignores. The history is invalid if that means success, but valid if it means a rejection; "
+        f'{by_model}record a rejection with the type "fail", or give {assume_option("results")} if it means success',
+    )
 
 
 def ignored_revisions(

@@ -6,7 +6,7 @@ another model would check is also an assumption, and that model is tried.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from splitbrain.checkers.history import WRITES, History, Op
 from splitbrain.checkers.history.assumptions import (
@@ -17,7 +17,9 @@ from splitbrain.checkers.history.assumptions import (
     assume_option,
     option_of,
 )
+from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.summaries import answers_of, distinct_values, event_counts, own_results
+from splitbrain.checkers.history.synonyms import synonym_in
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, show
 from splitbrain.checkers.judge.results import (
     KEY_UPDATES,
@@ -25,7 +27,9 @@ from splitbrain.checkers.judge.results import (
     Evidence,
     evidence_of,
     first_result,
+    new_values_as_successes,
     reports_failure,
+    with_plain_results,
     with_unwrapped_results,
     written_values,
 )
@@ -64,19 +68,45 @@ def unchecked_parts(history: History, name: str, uses: Mapping[str, Use]) -> Ite
         )
     for f in _fs_with_ignored_results(history, uses):
         if example := first_result(history, f, uses):
-            yield unchecked_results(name, example, _count_like(history, example))
+            yield unchecked_results(name, example, _count_like(history, example), history.client_fs())
 
 
-def unchecked_results(name: str, example: Op, count: int) -> Unchecked:
-    """Describe the results, of which `example` has one, that the model or checker `name` leaves out."""
+def unchecked_results(name: str, example: Op, count: int, fs: Collection[str] = ()) -> Unchecked:
+    """Describe the results, of which `example` has one, that the model or checker `name` leaves out.
+
+    `fs` are the operations of the history, which a model must support to be offered.
+    """
+    options = []
+    for model in models_checking(name, example.f):
+        known = uses_of(model_by_name(model)) or {}
+        unknown = [f for f in fs if f not in known and not synonym_in(known, f)]
+        if not unknown:
+            options.append(option_of(model))
+        elif all(f in SCAN_NAMES for f in unknown):  # the other operations do not depend on a scan
+            options.append(f"{option_of(model)} on a copy of the history without its scans")
     return Unchecked(
         part="results",
         f=example.f,
         count=count,
         example=show(freeze(example.value), _EXAMPLE_CHARS),
         index=example.index,
-        options=tuple(map(option_of, models_checking(name, example.f))),
+        options=tuple(options),
     )
+
+
+def unchecked_new_values(history: History, plain: History) -> Iterator[Unchecked]:
+    """Yield the results of a cas that were taken for its new value, although they may be a wrong previous one."""
+    if "results" in history.ignored:
+        return
+    if replaced := new_values_as_successes(history, plain):
+        yield Unchecked(
+            part="results",
+            f="cas",
+            count=len(replaced),
+            example=show(freeze(replaced[0].value), _EXAMPLE_CHARS),
+            index=replaced[0].index,
+            options=(assume_option("previous_values"),),
+        )
 
 
 def _count_like(history: History, example: Op) -> int:
@@ -128,11 +158,18 @@ def assumption_on(part: Unchecked, history: History, name: str, uses: Mapping[st
         return Assumption(subject, EITHER, remedy=remedy)
     if not part.options or (part.part == "results" and not evidence_of(history, f, uses)):
         return None
+    meaning = ""
+    remedy = f"leave the {part.part} out, with {assume_option(part.part)} or by not recording them"
+    if f == "cas" and models == [REPORTING_KV]:
+        if new_values_as_successes(history, with_plain_results(history, REPORTING_KV, is_named=False)):
+            meaning = "if a cas that succeeds returns its new value"
+            declaration = f"{option_of(REPORTING_KV)} {assume_option('previous_values')}"
+            remedy = f"give {declaration} if a cas returns the previous value, or {remedy}"
     return Assumption(
         subject,
         EITHER if f == "cas" else VALID,  # the result of a cas may say that it failed
-        tuple(Alternative(target=model) for model in models),
-        f"leave the {part.part} out, with {assume_option(part.part)} or by not recording them",
+        tuple(Alternative(target=model, meaning=meaning) for model in models),
+        remedy,
         needs_one=True,
     )
 

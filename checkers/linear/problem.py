@@ -265,7 +265,12 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
         misfit_reason = misfit(model, operation) if has_misfits else None
         if misfit_reason is not None:
             remedy = "choose another model"
-            if operation.f == "cas" and not isinstance(operation.argument, tuple):
+            if "does not support the operation" in misfit_reason:
+                way = f"with --field f=FIELD:{operation.f}=NAME"
+                if history.format == "memory":
+                    way = "in the converter or the recording code"
+                remedy += f", or give it one of those names {way}"
+            elif operation.f == "cas" and not isinstance(operation.argument, tuple):
                 remedy = (
                     "name the field with the expected value as in --field old=FIELD, build the pair with "
                     f"--convert, or {remedy}"

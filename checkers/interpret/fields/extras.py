@@ -67,7 +67,13 @@ from splitbrain.checkers.interpret.fields.field_table import (
 )
 from splitbrain.checkers.interpret.fields.only_values import INCREMENTS
 from splitbrain.checkers.interpret.fields.unused_fields import EchoedResults, UnusedFields
-from splitbrain.checkers.interpret.fields.vocabulary import OPERATIONS, leaf, may_hold_answers, outcome_of
+from splitbrain.checkers.interpret.fields.vocabulary import (
+    OPERATIONS,
+    is_creating,
+    leaf,
+    may_hold_answers,
+    outcome_of,
+)
 from splitbrain.checkers.interpret.records import VALUE_STORING
 
 EXTRA_FIELDS_MAX = 256
@@ -689,7 +695,11 @@ class _Fields(FieldTable):
             self._doubt_echoed_increments(name)
             echoes = self._echoed_writes(self.columns[name])
             self._doubt_echoed_writes(self.columns[name], echoes)
+            found = self._values_found_by_creations(self.columns[name])
             for position in self.ok_positions():
+                if position in found:
+                    rest[position] = found[position]
+                    continue
                 rest[position] = (
                     None if position in echoes else self._apply_result(position, self.columns[name][position])
                 )
@@ -697,6 +707,22 @@ class _Fields(FieldTable):
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
+
+    def _values_found_by_creations(self, column: Sequence[Any]) -> dict[int, Any]:
+        """Return the cells of writes such as ``setnx`` by position, if they are values that the key may have held.
+
+        These stay in the column until the writes have become a cas. Before that, a cell that is null and one that
+        repeats the argument would look the same.
+        """
+        creating_fs = set(filter(is_creating, {op.f for op in self.events})) if self.is_whole else set()
+        if not creating_fs:
+            return {}
+        cells = {at: column[at] for at in self.ok_positions() if self.events[at].f in creating_fs}
+        filled = {at: cell for at, cell in cells.items() if cell is not None}
+        if not filled or any(isinstance(cell, bool) or cell in (0, 1) for cell in filled.values()):  # flags
+            return {}
+        stored = {hashable(op.value) for op in self.events if op.type == "invoke"}
+        return cells if any(hashable(cell) in stored for cell in filled.values()) else {}
 
     def _doubt_echoed_writes(self, column: Sequence[Any], echoes: Iterable[int]) -> None:
         """Add an assumption if writes return their own values, unless the user has said what they must return."""

@@ -81,8 +81,14 @@ class UnusedFields(FieldTable):
             if assumption := self._as_condition(name) or self._as_expiry(name):
                 yield assumption
                 continue
-            if vocabulary.is_annotation(name) or self._is_constant(name):
+            if vocabulary.is_annotation(name):
                 yield Assumption(f'the field "{name}"')
+                continue
+            if self._is_constant(name):
+                remedy = f"give {field_options([f'ignore={name}'])}"
+                if all(op.key is None for op in self.events):  # a history of one object has a constant key
+                    remedy += f", or {field_options([f'key={name}'])} if it is the key"
+                yield Assumption(f'the field "{name}"', remedy=remedy)
                 continue
 
             # Collect the mappings for every role that the field may have.

@@ -330,3 +330,10 @@ def is_annotation(path: str) -> bool:
         or is_condition_name(path)
     )
     return not has_role and not is_status_name(path) and _ANNOTATION.search(leaf(path)) is not None
+
+
+def is_creating(f: str) -> bool:
+    """Whether the name of an operation says that it writes only an absent key, as ``setnx`` does."""
+    return (
+        re.fullmatch(r"(?:set|put|write|insert)_?(?:nx|if_?(?:absent|not_?exists?))", field_of(f)) is not None
+    )

@@ -1,0 +1,147 @@
+"""Logs as the reporter of a bug writes them: no result is dropped silently, and advice can be followed."""
+
+import json
+import re
+
+import pytest
+
+from splitbrain.harness.cli import main
+
+HEADER = "thread,start_ms,end_ms,method,key,value,returned\n"
+RESULT = ["--field", "result=returned"]
+
+
+@pytest.fixture
+def run(tmp_path, capsys):
+    def run(name, text, *options):
+        (tmp_path / name).write_text(text)
+        code = main(["check", str(tmp_path / name), *options])
+        captured = capsys.readouterr()
+        return code, captured.out + captured.err
+
+    return run
+
+
+@pytest.fixture
+def converted(run, tmp_path):
+    def converted(operations, *options):
+        (tmp_path / "same.py").write_text("def same(record):\n    return record\n")
+        timed = [one | {"start": 2 * at, "end": 2 * at + 1} for at, one in enumerate(operations)]
+        text = "".join(json.dumps(one) + "\n" for one in timed)
+        return run("log.jsonl", text, "--convert", f"{tmp_path}/same.py:same", *options)
+
+    return converted
+
+
+def puts_if_absent(first_result, last_read="v1"):
+    return (
+        HEADER
+        + f"a,1,2,putIfAbsent,k,v1,{first_result}\nb,3,4,putIfAbsent,k,v2,v1\nb,5,6,get,k,,{last_read}\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("first_result", "options", "code"),
+    [
+        ("v1", [], 0),
+        ("v1", ["--strict"], 254),
+        ("v1", ["--strict", "--assume", "irrelevant-results"], 0),
+        ("v1", ["--assume", "previous-values"], 1),
+        ("null", ["--strict"], 0),
+        ("null", ["--strict", "--assume", "previous-values"], 0),
+    ],
+)
+@pytest.mark.parametrize("field", ["returned", "result"])
+def test_a_conditional_write_that_returns_its_argument(run, field, first_result, options, code):
+    text = puts_if_absent(first_result).replace("returned", field)
+    mapping = RESULT if field == "returned" else []
+    assert run("log.csv", text, "--model", "kv-with-results", *mapping, *options)[0] == code
+
+
+@pytest.mark.parametrize(("result", "code"), [("v1", 1), ("null", 0)])
+def test_a_declared_previous_value_is_no_echo(run, result, code):
+    text = HEADER.replace("returned", "result") + f"a,1,2,putIfAbsent,k,v1,{result}\nb,5,6,get,k,,v1\n"
+    assert run("log.csv", text, "--model", "kv-with-results", "--assume", "previous-values")[0] == code
+    assert run("log.csv", text, "--model", "kv-with-results", "--strict")[0] == (254 if code else 0)
+
+
+def test_the_question_on_results_names_both_meanings(run):
+    assert "--assume previous-values" in run("log.csv", puts_if_absent("v1"), *RESULT)[1]
+
+
+@pytest.mark.parametrize(("last_read", "code"), [("v1", 254), ("v3", 1)])
+def test_no_blame_if_a_cas_may_have_been_rejected(run, last_read, code):
+    assert run("log.csv", puts_if_absent("null", last_read), *RESULT, "--model", "kv")[0] == code
+
+
+@pytest.mark.parametrize(("result", "code"), [(-7, 254), ("OK", 1)])
+def test_no_blame_if_a_write_has_an_odd_result(converted, result, code):
+    log = [{"f": "write", "key": "k", "value": value, "result": "OK"} for value in "abc"]
+    log[-1]["result"] = result
+    assert converted([*log, {"f": "read", "key": "k", "result": "b"}], "--model", "kv")[0] == code
+
+
+def transaction(process, **statement):
+    return [{"process": process} | one for one in ({"f": "begin"}, statement, {"f": "commit"})]
+
+
+@pytest.mark.parametrize(
+    ("reader", "seen", "models"),
+    [
+        ("a", None, ["strong-session-snapshot-isolation"]),
+        ("b", None, ["strong-snapshot-isolation"]),
+        ("a", 1, []),
+    ],
+)
+def test_a_missed_commit_is_named_beside_a_pass(converted, reader, seen, models):
+    log = transaction("a", f="write", key="k", value=1) + transaction(reader, f="read", key="k", result=seen)
+    code, output = converted(log, "--model", "snapshot-isolation", "--strict")
+    assert code == 0
+    assert re.findall(r"--model (\S+) forbids it", output) == models
+
+
+def test_advice_on_a_converted_statement_names_the_converter(converted):
+    _, output = converted(
+        transaction("a", f="write", key=1, value=1) + transaction("a", f="count", result=1),
+        "--model",
+        "serializable",
+    )
+    assert "have the converter" in output
+    assert "--field" not in output
+
+
+def test_a_model_without_scans_is_not_offered_for_them(converted):
+    log = [{"f": "write", "key": "k", "value": 1}, {"f": "delete", "key": "k", "result": 1}]
+    _, output = converted([*log, {"f": "scan", "result": []}], "--model", "kv")
+    assert "kv-with-results on a copy of the history without its scans" in output
+
+
+def test_an_unknown_operation_may_be_renamed(run):
+    _, output = run("log.csv", "process,start,end,op,value\n0,1,2,bump,1\n", "--model", "get-and-add")
+    assert "--field f=FIELD:bump=NAME" in output
+
+
+def test_a_constant_field_may_be_the_key(run):
+    text = "process,start,end,op,doc,value\n0,1,2,write,d,1\n0,3,4,read,d,1\n"
+    assert "--field key=doc" in run("log.csv", text, "--strict")[1]
+    assert run("log.csv", text, "--strict", "--field", "key=doc")[0] == 0
+
+
+def test_a_return_code_is_not_drafted_as_a_time(run):
+    _, output = run("a.log", "ts=1 op=put key=a data=1 ret=0\nts=2 op=get key=a data=1 ret=0\n")
+    assert '"end": decide(' in output
+    assert 'what "ret" means' in output
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.jsonl", '{"txn": 1, "call": "begin"}\n{"txn": 1, "call": "get", "key": "a"}\n'),
+        ("a.json", json.dumps({"steps": [{"conn": 1, "stmt": "INSERT", "id": 1}] * 2}, indent=1)),
+        ("a.txt", "[terminal 1] insert into t\n[terminal 1] select * from t\n"),
+    ],
+)
+def test_a_foreign_layout_gets_a_draft(run, name, text):
+    _, output = run(name, text)
+    assert "def convert(" in output
+    assert "correct or remove it" not in output
