@@ -94,6 +94,30 @@ def is_valid(left, commits, level):
     return not required
 
 
+def has_dirty_read(transactions, rows):
+    """Whether a transaction that did not commit has read a value that was neither committed nor its own."""
+    readable = set(rows.items())
+    for one in transactions:
+        if one.outcome != "fail":
+            updates = [step for step in one.steps if step["f"] in ("write", "delete")]
+            readable |= {step["key"]: step.get("value") for step in updates}.items()
+    for one in transactions:
+        if one.outcome == "ok":
+            continue
+        own = set()
+        for step in one.steps:
+            seen = []
+            if step["f"] == "write":
+                own.add((step["key"], step["value"]))
+            elif step["f"] == "scan":
+                seen = map(tuple, step["result"])
+            elif step["f"] == "read" and step["result"] is not None:
+                seen = [(step["key"], step["result"])]
+            if not set(seen) <= readable | own:
+                return True
+    return False
+
+
 @pytest.mark.parametrize("repeats", [False, pytest.param(True, marks=pytest.mark.integration)])
 @pytest.mark.parametrize("seeds", [range(60), pytest.param(range(60, 500), marks=pytest.mark.long)])
 def test_random_logs(seeds, repeats):
@@ -103,6 +127,8 @@ def test_random_logs(seeds, repeats):
         for level, layout in zip(LEVELS, random.Random(seed).sample(LAYOUTS, 3), strict=True):
             verdict = verdict_of(log, layout, level, initial={str(key): rows[key] for key in rows} or None)
             expected = "valid" if is_valid(transactions, [(rows, set())], level) else "invalid"
+            if has_dirty_read(transactions, rows):
+                expected = "invalid"
             found = "valid" if verdict.code in ("nothing-to-check", "no-success") else verdict.valid
             assert found == expected, (seed, level, layout, verdict.lines())
             counts[verdict.valid] += 1
