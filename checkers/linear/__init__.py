@@ -52,6 +52,7 @@ from splitbrain.checkers.models.validation import (
     validate_model,
 )
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+from splitbrain.checkers.verdict.tracebacks import traceback_of
 
 #: For transactions, the number of search steps to try before falling back on the dependency graph.
 _TRANSACTION_SEARCH_STEPS = 5_000
@@ -324,8 +325,11 @@ def _history_of(lines: Any) -> History:
 
 def _crash_verdict(history: History, model: Model, error: Exception) -> Verdict:
     """Return the verdict ``unknown`` for a check that raised this error."""
+    traceback: tuple[str, ...] = ()
     if isinstance(error, ModelError):
         cause = error.args[0]
+        if error.__cause__ is not None:  # the model has raised
+            traceback = traceback_of(error.__cause__)
     elif isinstance(error, MemoryError):
         cause = OUT_OF_MEMORY
     else:
@@ -337,5 +341,6 @@ def _crash_verdict(history: History, model: Model, error: Exception) -> Verdict:
         algorithm="none",
         operations=0 if isinstance(error, MemoryError) else sum(op.type == "invoke" for op in history.lines),
         cause=cause,
+        evidence=traceback,
         notes=history.notes,
     )

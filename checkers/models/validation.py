@@ -560,7 +560,13 @@ class UserModel:
         """Wrap the model's ``effect`` method so that its result is validated."""
 
         def effect(operation: Operation) -> Effect:
-            declared: object = declare(operation)
+            try:
+                declared: object = declare(operation)
+            except Exception as error:
+                raise ModelError(
+                    f"effect of the model {self.name} failed at {operation.f} (index {operation.invoke_index}) "
+                    f"with {_error_text(error)}"
+                ) from error
             if isinstance(declared, Effect):
                 return Effect.GENERAL if self._is_refusal(operation) else declared
             raise ModelError(

@@ -20,14 +20,14 @@ import inspect
 from collections.abc import Callable, Container
 from dataclasses import replace
 from pathlib import Path
-from traceback import extract_tb, format_list
+from traceback import extract_tb
 from typing import Any
 
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Op, Operation
 from splitbrain.checkers.plugins.own_code import OwnCodeError, made, short
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.tracebacks import traceback_of
 
-TRACEBACK_FRAMES = 8  # the innermost ones
 EVIDENCE_LINES = 20  # the most messages that a verdict shows
 MANUAL = "docs/own-workload.md"
 NO_FINAL_READS = "no-final-reads"  # the `f` of the last event of a run that did not make its final reads
@@ -123,16 +123,20 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
         checker_file = getattr(getattr(check, "__code__", None), "co_filename", "")
         location = line_of(error, {checker_file})
         cause = f"the checker {name} raised {type(error).__name__}: {error}{location and f' ({location})'}; fix it"
-        # The first frame is this function's own.
-        frames = format_list(extract_tb(error.__traceback__)[1:][-TRACEBACK_FRAMES:])
-        traceback = ("Traceback (most recent call last):", *"".join(frames).splitlines())
+        traceback = traceback_of(error)
         return Verdict(valid="unknown", code="checker-error", checker=name, cause=cause, evidence=traceback)
     return _verdict(result, name, len(history.operations))
 
 
 def is_malfunction(verdict: Verdict) -> bool:
-    """Whether `run_own` made this verdict because the checker raised, or returned a value of the wrong type."""
-    return verdict.valid == "unknown" and (verdict.cause or "").startswith(f"the checker {verdict.checker} ")
+    """Whether the verdict is unknown because a user's checker or model raised, or returned an impossible value."""
+    if verdict.valid != "unknown" or not verdict.cause:
+        return False
+    if (
+        verdict.code == "checker-error" and f"of the model {verdict.model} " in verdict.cause
+    ):  # a `ModelError`
+        return True
+    return verdict.cause.startswith(f"the checker {verdict.checker} ")
 
 
 def line_of(error: BaseException, files: Container[str]) -> str:

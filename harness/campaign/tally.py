@@ -256,7 +256,7 @@ class Tally:
     def _gaps(self) -> Iterator[tuple[str, str]]:
         """Yield the code and the message of each gap."""
         if self.checker_error:  # the other gaps follow from this one
-            yield "checker-error", "stopped at once, because of the error in your checker"
+            yield "checker-error", "stopped at once, because of the error in your checker or model"
             return
         if not self.seeds:
             yield "no-seeds", "no seed ran"

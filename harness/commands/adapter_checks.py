@@ -336,7 +336,7 @@ class Verifier:
 
     async def _check_connect(self) -> Finding:
         """Without a probe, at least open a connection."""
-        what = "`connect` reaches a node"
+        what = "`connect` raises no error"
         client = await self._open(await self._leader_first(), "register")  # it performs no operation of that
         answer = await self._retry(client, CONNECT, None, None)
         if answer.type == "ok":

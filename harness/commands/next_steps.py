@@ -163,7 +163,10 @@ def for_gaps(gaps: Sequence[Gap], origin: Origin, action: str, command: str) -> 
 def _applies(gap: Gap, config: Config) -> bool:
     """Whether a gap means anything for this kind of system."""
     from splitbrain.harness.plan import model, replication  # noqa: PLC0415 - a scenario needs no plans
+    from splitbrain.harness.systems.tuning import system_of  # noqa: PLC0415 - likewise
 
+    # The roles count only with as many nodes as the adapter declares.
+    config = config.replace(nodes=system_of(config).node_count or config.nodes)
     is_application = model.profile_of(config).name == APPLICATION.name
     if gap.key in obstacles.OF_REPLICAS:
         return replication.is_replicated(config) and not is_application

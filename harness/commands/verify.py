@@ -20,6 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec import structs
 from rich.markup import escape
 
 from splitbrain.checkers.formats.stores import SUFFIXES, without_compression
@@ -37,6 +38,7 @@ from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.config import Config, Resolved, availability, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.obstacles import PAYLOADS, WITHOUT_FAULTS, WORKLOADS
+from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.resolve import overlay, resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
@@ -46,12 +48,13 @@ from splitbrain.harness.record import files, store
 from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.systems import adapter_errors, payloads
-from splitbrain.harness.systems.capabilities import Capability, capabilities_of
-from splitbrain.harness.systems.contract import OPERATIONS, System
+from splitbrain.harness.systems.capabilities import Capability, capabilities_of, has_stubs
+from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import gaps
 from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.workloads.own import Workload
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
 _CLUSTER = replace(  # the simulator cannot run an adapter
@@ -66,6 +69,7 @@ _SETTINGS = [
 UNTESTED_ON_EXTERNAL = (
     "late responses and stale reads were not tested; they need nodes that splitbrain starts"
 )
+UNTESTED_WITHOUT_PROBE = "no operation was tested; check yourself how the adapter treats retries and timeouts"
 MARKS = {
     "ok": "[green]ok     [/]",
     "wrong": "[bold red]FAILED [/]",
@@ -111,14 +115,10 @@ def main(args: argparse.Namespace) -> int:
         )
     # A system's contracts are the names of the workloads whose operations it implements.
     workloads = [name for name in system.contracts if name != "causal"]
-    has_own_workload = ":" in suite.config.workload
-    if has_own_workload:  # `init` writes stubs for a built-in one, which the suite does not need
-        workloads = [name for name in workloads if not _has_stubs(adapter, name)]
-    if not (workloads or has_own_workload):
-        raise ConfigError(
-            f"the system {system.name} supports no workload; implement the methods that a workload needs, such as "
-            "`read` and `write` (docs/own-system.md), or give the TOML file that names your own workload"
-        )
+    if ":" in suite.config.workload:  # `init` writes stubs for a built-in one, which the suite does not need
+        workloads = [name for name in workloads if not has_stubs(adapter, name)]
+    elif not workloads:
+        suite = _with_workload_of_file(suite, adapter)
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
     # With a fixed seed, a step that fails on `virtual` fails again.
     # With low thresholds, the nodes log snapshots of their own, which the adapter's patterns must not match.
@@ -187,14 +187,48 @@ def main(args: argparse.Namespace) -> int:
     )
 
 
-def _has_stubs(adapter: System, workload: str) -> bool:
-    """Whether a method of a built-in workload mentions `NotImplementedError`, and nothing else."""
-    for operation in OPERATIONS.get(workload, {}).values():
-        method = getattr(type(adapter), operation.method, None)
-        is_stub = inspect.isfunction(method) and method.__code__.co_names == ("NotImplementedError",)
-        if is_stub and not operation.is_optional:
-            return True
-    return False
+def _with_workload_of_file(suite: Resolved, adapter: System) -> Resolved:
+    """Return the suite with the first workload in the adapter's file that can judge its own history.
+
+    Raises:
+        ConfigError: there is none. The message has the command for a TOML file beside the adapter, if one names it.
+    """
+    place = suite.config.system
+    file = place.rpartition(":")[0]
+    for name, value in vars(sys.modules[type(adapter).__module__]).items():
+        is_workload = inspect.isclass(value) and issubclass(value, Workload)
+        if is_workload and not value.contract and (value.model or value.checkers is not Workload.checkers):
+            return Resolved(suite.config.replace(workload=f"{file}:{name}"), (*suite.explicit, "workload"))
+
+    problem = f"the system {system_of(suite.config).name} supports no workload that is built in"
+    if command := _command_with_suite(place):
+        raise ConfigError(f"{problem}; to verify it with its own, run `{command}`")
+    _, system = flags.words_of(suite.config, ["system"])
+    toml = f"{Path(file).stem}.toml"
+    raise ConfigError(
+        f"{problem}; implement the methods that a workload needs, such as `read` and `write` (docs/own-system.md). "
+        f'For a workload of your own, write `system = "{system}"`, `cluster = "{suite.config.cluster}"`, '
+        '`workload = "FILE.py:CLASS"` and `checkers = ["FILE.py:CLASS"]` into '
+        f"{toml}, and run `{shell_command('splitbrain', 'verify', toml)}`"
+    )
+
+
+def _command_with_suite(place: str) -> str:
+    """Return the command that verifies a suite beside an adapter, with a workload of its own; "" if there is none."""
+    from splitbrain.harness.nightly import settings  # noqa: PLC0415 - slow to load
+
+    file, _, name = place.rpartition(":")
+    for toml in sorted(Path(file).parent.glob("*.toml")):
+        with contextlib.suppress(SplitbrainError, OSError):
+            # Reading suites imports the code that they name, so read only a file that names this adapter.
+            if f"{Path(file).name}:{name}".encode() not in toml.read_bytes():
+                continue
+            suites = settings.read(toml).suites
+            for suite in suites:
+                if suite.config.system == place and ":" in suite.config.workload:
+                    only = ["--suite", suite.name] if len(suites) > 1 else []
+                    return shell_command("splitbrain", "verify", str(from_here(toml)), *only)
+    return ""
 
 
 class _Outcome(NamedTuple):
@@ -219,6 +253,8 @@ def _conclude(
     if args.verbose:
         _print_capabilities(capabilities, console)
     untested = UNTESTED_ON_EXTERNAL if config.cluster_kind.is_external else ""
+    if WITHOUT_PROBE in findings:
+        untested = UNTESTED_WITHOUT_PROBE
     for note in filter(
         None,
         (
@@ -320,7 +356,7 @@ def _next_steps(
         if flags.options_of(args).keys() - {"system"}:  # a night takes no such flags
             command = origin.sweep_command()
     else:
-        if tested.workload not in served:  # the adapter lacks the methods of the default
+        if served and tested.workload not in served:  # the adapter lacks the methods of the default
             tested, given = tested.replace(workload=served[0]), {*given, "workload"}
         origin = next_steps.Origin(tested, given)
         command = origin.sweep_command()
@@ -332,8 +368,10 @@ def _next_steps(
             off[item.subject] = item.obstacle
     if tested.workload not in payloads.WORKLOADS:
         off.pop(PAYLOADS, None)
-    if len(served) < 2:
+    if len(served) < 2 or "workload" in given:  # a sweep draws no workloads if it is given one
         off.pop(WORKLOADS, None)
+    elif WORKLOADS in off and off[WORKLOADS].lines:
+        off[WORKLOADS] = structs.replace(off[WORKLOADS], lines=(f"sweep_workloads = {served!r}",))
     untested = gaps.gaps_of(Exercise(obstacles=off), is_campaign=True)
     return next_steps.for_gaps(untested, origin, "look for bugs", command)
 

@@ -40,7 +40,7 @@ class _OutOfTimeError(Exception):
 
 
 class CheckerError(Exception):
-    """Ends the nightly run, because a checker of the user has failed. The arguments are the lines of that error."""
+    """Ends the nightly run, because the user's checker or model has failed. The arguments are that error's lines."""
 
 
 class Display(Protocol):

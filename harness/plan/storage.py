@@ -71,9 +71,8 @@ INSERT_LOAD, INSERT_OPTIONS = {"keys": 1, "ops_per_key": 5}, {"reads": 70, "cas"
 #: A compaction needs overwritten and deleted data to work on.
 MAINTENANCE_OPTIONS = {"reads": 30, "cas": False}
 NEW_SITES = "failpoint-new"
-OWN_CODE_SHARE = (
-    0.8  # of an application's runs with failpoints, those that spare the services that it does not build
-)
+#: Of an application's runs with failpoints, the share that spares the services that it does not build.
+OWN_CODE_SHARE = 0.8
 REPLICAS = 3  # in a run with failpoints, if the sweep may choose
 VIRTUAL_RATE_HZ_MIN = 10.0
 SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts

@@ -47,7 +47,7 @@ from splitbrain.harness.config.obstacles import Cause, Obstacle, lack
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.systems import adapters
-from splitbrain.harness.systems.contract import System, condition_of, has_operation
+from splitbrain.harness.systems.contract import OPERATIONS, System, condition_of, has_operation
 from splitbrain.harness.systems.options import sets_attribute
 
 # The other capabilities have the names of their methods, or of their entries in `survives`.
@@ -153,6 +153,16 @@ def for_user(system: System | None, obstacle: Obstacle) -> Obstacle:
 def capabilities_of(system: System) -> list[Capability]:
     """Decide all capabilities that concern an adapter."""
     return [capability(system, name) for name, row in _TABLE.items() if row.concerns(system)]
+
+
+def has_stubs(adapter: System, workload: str) -> bool:
+    """Whether a method of a built-in workload mentions `NotImplementedError`, and nothing else."""
+    for operation in OPERATIONS.get(workload, {}).values():
+        method = getattr(type(adapter), operation.method, None)
+        is_stub = inspect.isfunction(method) and method.__code__.co_names == ("NotImplementedError",)
+        if is_stub and not operation.is_optional:
+            return True
+    return False
 
 
 def declared(system: System, member: str) -> Any:

@@ -26,6 +26,7 @@ from splitbrain.harness.systems.capabilities import (
     TRANSFERS,
     WIPES,
     for_user,
+    has_stubs,
 )
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.availability import Availability
@@ -105,7 +106,10 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         if not record.is_test_driven:  # a user's test chooses its own operations
             untried |= operation_gaps(ops, config)
             errors = isolated_errors(ops, config)
-            workloads = {name: int(name == config.workload) for name in system.contracts}
+            for name in system.contracts:
+                # A workload whose methods are still the stubs of `init` cannot run, so it is no gap.
+                if name == config.workload or not (system.adapter and has_stubs(system.adapter, name)):
+                    workloads[name] = int(name == config.workload)
         if replication.is_replicated(config):
             situations = count_situations(ops, record, config.op_timeout_ms)
             untried |= _replication_gaps(config, record, situations)

@@ -86,6 +86,7 @@ class DockerMachines(Machines):
         self._first_argv: dict[str, list[str]] = {}  # the command line with which each container was created
         self._options: dict[str, list[str]] = {}  # the arguments that the keeper appends to `_first_argv`
         self._dying: dict[str, list[int]] = {}  # for each kill that has begun, the processes to wait for
+        self._killed: set[str] = set()  # the nodes that were killed since their last start
         self._started: set[str] = set()  # nodes whose container was started once
 
     async def open(self, launch: Launch) -> None:
@@ -315,6 +316,7 @@ class DockerMachines(Machines):
         await self._call(
             f"{node} was not killed", lambda: docker_node.finish_kill(self._containers, node, descendants)
         )
+        self._killed.add(node)
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
         sync_record = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
@@ -329,7 +331,13 @@ class DockerMachines(Machines):
         )
 
     async def start(self, node: str) -> None:
+        was_killed = node in self._killed
+        self._killed.discard(node)
         if node in self._started and await asyncio.to_thread(self._containers.is_running, node):
+            if not was_killed:  # a kill leaves no orphans, and its restart must be quick
+                await self._call(
+                    f"{node} was not started", lambda: docker_node.kill_orphans(self._containers, node)
+                )
             await self._update_command_line(node)
             await self._call(f"{node} was not started", lambda: docker_node.start(self._containers, node))
             return

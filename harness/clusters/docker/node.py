@@ -10,6 +10,7 @@ The container's command is therefore not the node, but a small shell script, the
 The keeper starts the node, records its exit code, and waits until the harness asks for the next start. The harness and
 the keeper communicate through files in the directory `CONTROL`:
 
+    keeper   the keeper's process ID in the container
     pid      the node's process ID in the container
     exit     the node's exit code, once it has exited
     start    a named pipe; writing a line to it makes the keeper start the node
@@ -48,6 +49,7 @@ POLL_S = 0.002
 _KEEPER_SCRIPT = f"""
 until [ -w {CONTROL} ]; do {{tool_prefix}}sleep 0.05; done  # a new volume belongs to root, until the helper has started
 cd {CONTROL} && {{tool_prefix}}rm -f start exit && {{tool_prefix}}mkfifo start || exit 1
+echo $$ >keeper
 {{initial_wait}}
 while :; do
   "$@" $({{tool_prefix}}cat options 2>/dev/null) &
@@ -111,6 +113,13 @@ def finish_kill(containers: RunContainers, node: str, descendants: Sequence[int]
 
     _wait_until(has_ended, f"{node} did not end")
     _wait_until(are_descendants_gone, f"a process of {node} did not end")
+
+
+def kill_orphans(containers: RunContainers, node: str) -> None:
+    """Kill what a node that exited by itself has left behind: all in the session of Docker's init, but the keeper."""
+    orphans = "$(in_session 1 | grep -vx $keeper)"
+    script = f"keeper=$(cat {CONTROL}/keeper) && kill_orphans 1 {orphans}"
+    containers.run(node, f"{tree.SHELL}; {tree.ORPHANS_SHELL}; {script}")
 
 
 def send(containers: RunContainers, node: str, number: signal.Signals) -> None:

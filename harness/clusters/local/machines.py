@@ -73,9 +73,7 @@ class LocalMachines(Machines):
         super().__init__(plan, service, directory, backend)
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._kills: dict[str, tree.Kill] = {}  # those that have begun
-        self._orphans: dict[
-            str, list[int]
-        ] = {}  # the processes that have outlived each node that exited by itself
+        self._orphans: dict[str, list[int]] = {}  # what each node that has exited left behind
         self._net: Netns | None = None
         self._scratch: Path | None = None  # a temporary directory for the shims and their control files
         self._cgroups: Groups | None = None

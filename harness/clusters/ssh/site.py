@@ -60,11 +60,17 @@ done
 echo
 """
 
-# A shell remains as the node's parent, and writes its exit status to the file `exit`.
+# A shell remains as the node's parent, and writes its exit status to the file `exit`. Before that, it writes its
+# session and the processes that remain in it to the file `orphans`. The next start kills those, or else the watchdog.
 _START = """
-cd {directory} && rm -f exit pid || exit 1
-setsid sh -c '{command} </dev/null >>log 2>&1 & echo $! >pid.new; mv pid.new pid
-wait $!; echo $? >exit.new; mv exit.new exit' </dev/null >/dev/null 2>&1 &
+{tree}; {orphans}
+cd {directory} || exit 1
+kill_orphans $(cat orphans 2>/dev/null)
+rm -f exit pid orphans || exit 1
+setsid sh -c '{orphans}
+{command} </dev/null >>log 2>&1 & echo $! >pid.new; mv pid.new pid
+wait $!; code=$?; echo $$ $(in_session $$) >orphans
+echo $code >exit.new; mv exit.new exit' </dev/null >/dev/null 2>&1 &
 for i in $(seq 500); do [ -s pid ] && exit 0; sleep 0.01; done
 echo "it was not started" >&2; exit 1
 """
@@ -249,7 +255,10 @@ class Site:
         )
         if "'" in command:
             raise SetupError(f"cluster 'ssh': the command line of {node} needs quotes: {command}")
-        self.pool.ask(node, _START.format(directory=self.directory, command=command))
+        script = _START.format(
+            directory=self.directory, command=command, tree=tree.SHELL, orphans=tree.ORPHANS_SHELL
+        )
+        self.pool.ask(node, script)
 
     def kill(self, node: str) -> None:
         """Send SIGKILL to a node, and wait until all its processes are gone."""

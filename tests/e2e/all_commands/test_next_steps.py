@@ -44,6 +44,15 @@ class Db(Base):
     node_count = 1
 class App(Base):
     system_profile, roles, client_roles, supervised_roles = "application", ["api", "cache"], ["api"], ["api"]
+class BrokenModel:
+    name = "broken"
+    def initial(self):
+        return 0
+    def step(self, state, op):
+        return state + len(op.result)
+class WithModel:
+    def check(self, history):
+        return splitbrain.check(history, BrokenModel())
 class Broken:
     def check(self, history):
         return [len(op.result) for op in history.operations]
@@ -51,6 +60,7 @@ class Broken:
 SHORT = 'time_limit_s = 8\nrate_hz = 5\ncluster = "virtual"\nworkload = "counter"\n'
 SETTINGS = {
     "raft": 'system = "raft"\nnodes = 3\ntime_limit_s = 3\n',
+    "raft-on-virtual": 'system = "raft"\nnodes = 3\ntime_limit_s = 3\nrate_hz = 10\ncluster = "virtual"\n',
     "Db": f'system = "adapter.py:Db"\n{SHORT}',
     "App": f'system = "adapter.py:App"\n{SHORT}',
 }
@@ -60,12 +70,12 @@ COMMANDS = {
     "sweep": "sweep --config my.toml --seeds 1 --jobs 1",
     "nightly": "nightly my.toml --seed 1 --jobs 1",
 }
-#: The simulator has no adapter to verify, and its single runs have no next steps.
+#: The built-in store has no adapter to verify, and its single runs have next steps only outside the simulator.
+COMMANDS_OF = {"raft": ["sweep", "nightly"], "raft-on-virtual": ["run"], "Db": COMMANDS, "App": COMMANDS}
 CASES = [
     pytest.param(system, command, marks=[] if (system, command) == ("Db", "run") else [pytest.mark.long])
-    for system in SETTINGS
-    for command in COMMANDS
-    if system != "raft" or command in ("sweep", "nightly")
+    for system, commands in COMMANDS_OF.items()
+    for command in commands
 ]
 
 
@@ -116,7 +126,7 @@ def test_each_step_tests_the_same_system_and_closes_its_gap(perform, tmp_path, s
         )  # the server never syncs, so a power loss may fail it
         summary = json.loads(followed.stdout.splitlines()[-1])
         if line.startswith("sweep"):
-            assert re.search(rf"-sweep-{system}\b", summary["results_file"])
+            assert re.search(rf"-sweep-{system.removesuffix('-on-virtual')}\b", summary["results_file"])
         else:
             assert [suite["name"] for suite in summary["suites"]] == ["my"]
         if advice.startswith("next, to test"):
@@ -131,6 +141,17 @@ def test_an_error_in_the_users_checker_stops_at_once(perform, tmp_path, command)
     done = perform(COMMANDS[command].replace("--seeds 1", "--seeds 4"))
     assert done.returncode == 2
     assert "return [len(op.result) for op in history.operations]" in done.stdout
+    assert re.search("1 of 4 seeds|Tested 1 new random seed", done.stdout)
+
+
+@pytest.mark.parametrize("command", ["sweep", pytest.param("nightly", marks=pytest.mark.long)])
+def test_an_error_in_the_users_model_stops_at_once(perform, tmp_path, command):
+    (tmp_path / "my.toml").write_text(
+        f'{SETTINGS["raft"]}checkers = ["adapter.py:WithModel"]\nbudget = "5m"\nruns = 4\n'
+    )
+    done = perform(COMMANDS[command].replace("--seeds 1", "--seeds 4"))
+    assert done.returncode == 2
+    assert "return state + len(op.result)" in done.stdout
     assert re.search("1 of 4 seeds|Tested 1 new random seed", done.stdout)
 
 
