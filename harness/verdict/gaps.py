@@ -170,7 +170,8 @@ def _of_unused_workloads(exercise: Exercise) -> Iterator[Gap]:
         yield Gap(subject.title, f"{subject.description}: {', '.join(drawn)}", by_sweep())
     if on_request:
         obstacle = give("", "--workload", on_request[0])
-        yield Gap("another workload", f"{subject.description}: {', '.join(on_request)}", obstacle)
+        title = f"the workload {on_request[0]}"
+        yield Gap(title, f"{subject.description}: {', '.join(on_request)}", obstacle)
 
 
 def of_refused_calls(refused_calls: Sequence[str]) -> list[Gap]:

@@ -237,3 +237,11 @@ def test_unused_workloads_need_only_a_setting():
     (gap,) = gaps.gaps_of(figures, is_campaign=True)
     assert gap.obstacle.cause is Cause.SETTING
     assert gap.description.endswith("set, bank, queue, log")
+
+
+def test_the_gap_of_unused_workloads_names_the_one_that_its_step_runs():
+    (before,) = gaps.gaps_of(Exercise(workloads={"register": 1, "set": 0, "counter": 0}), is_campaign=True)
+    (after,) = gaps.gaps_of(Exercise(workloads={"register": 1, "set": 1, "counter": 0}), is_campaign=True)
+    assert before.title == "the workload set"
+    assert before.obstacle.gives == ("--workload", "set")
+    assert after.title == "the workload counter"
