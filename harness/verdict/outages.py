@@ -11,7 +11,7 @@ Rules
     1. An outage ends with its last failure if no success follows. It also does if the load ends, and the recovery then
        finds the system serving at once: nobody has asked in between.
     2. If the system may have shards, a single key can have an outage. Rarely used keys would exaggerate it, so it ends
-       with its last failure.
+       with the last failure before a long pause in its requests. It is left out if all keys shared most of it.
     3. A stall of one node, and the wait for a write in a bare majority, are outages too.
 """
 
@@ -33,10 +33,11 @@ from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.availability import LONG_NS, is_read
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.healthy_majority import Doubt
-from splitbrain.harness.verdict.stalls import FAILURES_MIN, Stalls, kind_of
+from splitbrain.harness.verdict.stalls import FAILURES_MIN, PAUSE_SHARE, Stalls, kind_of
 
 #: A limit counts as applied if no more than this share of the outage was beyond it, such as the moment of a fault.
 UNJUDGED_SHARE_MAX = 0.1
+COMMON_SHARE_MAX = 0.8  # of a key's outage; if all keys shared more of it, it is theirs
 OUTAGE_S_MIN = 0.1  # a shorter one may be a refusal by design, after which the client asks the right node
 AFTER_LOAD = "the load was over; to judge it, raise --time-limit"
 MAJORITY_REMEDY = "if it is, add `serves_with_majority = True` to the adapter"
@@ -75,16 +76,22 @@ class Outages:
     def longest(self, stalls: Sequence[Stall]) -> Outage | None:
         """Return the longest outage; None if there was none."""
         outages = [*self._of_nodes(stalls), *self._of_bare_majorities()]
-        if wait := max(self._waits(), key=lambda wait: wait.to_ns - wait.from_ns, default=None):
+        if wait := max(self._waits(), key=_length_ns, default=None):
             outages.append(self._with_bound(wait))
         noticeable = [outage for outage in outages if outage.seconds >= OUTAGE_S_MIN]
         return max(noticeable, key=lambda outage: outage.seconds, default=None)
 
     def _waits(self) -> Iterator[_Wait]:
         for kind, spans in self._spans_by_kind.items():
-            yield from self._waits_of_kind(kind, spans)
-            if self._may_have_shards():
-                yield from self._waits_of_keys(kind, spans)
+            waits = list(self._waits_of_kind(kind, spans))
+            yield from waits
+            if not self._may_have_shards():
+                continue
+            for wait in sorted(self._waits_of_keys(kind, spans), key=_length_ns, reverse=True):
+                common_ns = sum(_overlap_ns(wait, common.from_ns, common.to_ns) for common in waits)
+                if common_ns <= COMMON_SHARE_MAX * _length_ns(wait):
+                    yield wait
+                    break  # the others are shorter
 
     def _waits_of_kind(self, kind: str, spans: Sequence[Span]) -> Iterator[_Wait]:
         recovery = self._record.recovery
@@ -106,12 +113,14 @@ class Outages:
             key = self._ops[span.invoke_index].key
             if isinstance(key, str | int):
                 spans_by_key[str(key)].append(span)
+        long_pause_ns = 1e9 * PAUSE_SHARE * self._config.liveness_bound_s
         for spans_of_key in spans_by_key.values():
             for unserved, success_ns in _unserved_groups(spans_of_key):
-                if len(unserved) >= FAILURES_MIN:
-                    to_ns = min(self._last_end_ns(unserved), success_ns or self._record.end_ns)
-                    first = self._ops[unserved[0].invoke_index]
-                    yield _Wait(first.time_ns, to_ns, kind, first, is_of_key=True)
+                for series in _split_at_pauses(unserved, long_pause_ns):
+                    if len(series) >= FAILURES_MIN:
+                        to_ns = min(self._last_end_ns(series), success_ns or self._record.end_ns)
+                        first = self._ops[series[0].invoke_index]
+                        yield _Wait(first.time_ns, to_ns, kind, first, is_of_key=True)
 
     def _last_end_ns(self, spans: Sequence[Span]) -> int:
         return min(self._record.end_ns, max(span.completed_ns for span in spans))  # one may never have ended
@@ -211,6 +220,23 @@ def _unserved_groups(spans: Sequence[Span]) -> Iterator[tuple[list[Span], int | 
         by_earlier_successes[bisect_right(successes_ns, span.invoked_ns)].append(span)
     for earlier_successes, group in by_earlier_successes.items():
         yield group, successes_ns[earlier_successes] if earlier_successes < len(successes_ns) else None
+
+
+def _split_at_pauses(spans: Sequence[Span], pause_ns: float) -> Iterator[list[Span]]:
+    """Split requests, in the order of their starts, wherever none was in flight for longer than `pause_ns`."""
+    series: list[Span] = []
+    idle_from_ns = 0
+    for span in spans:
+        if series and span.invoked_ns - idle_from_ns > pause_ns:
+            yield series
+            series = []
+        series.append(span)
+        idle_from_ns = max(idle_from_ns, span.completed_ns)
+    yield series
+
+
+def _length_ns(wait: _Wait) -> int:
+    return wait.to_ns - wait.from_ns
 
 
 def _overlap_ns(wait: _Wait, start_ns: int, end_ns: int) -> int:
