@@ -16,14 +16,29 @@ from splitbrain.harness.systems.contract import Node, Refused
 #: The start script, modelled on Galera's own service file. On a restart, it first runs InnoDB's recovery to learn the
 #: node's position in the cluster's history. Only the very first start of the first node bootstraps a new cluster.
 #: If the server exits while the file `hold` exists, the script publishes its position and waits for the operator.
+#: A server aborts by design if its donor leaves during a state transfer, and the service file then restarts it. So does
+#: `serve`, which returns only if the server must start again. `rsync_sst.conf` exists while a node receives a transfer.
 START = """\
+serve() {
+  rm -f db/rsync_sst.conf
+  trap : TERM
+  sh -c 'echo $$ > server.pid; exec "$@"' sh "$@"
+  status=$?
+  trap - TERM
+  rm -f server.pid
+  [ ! -e hold ] || return
+  if [ $status -gt 128 ]; then
+    [ "$(kill -l $status)" = ABRT ] && [ -e db/rsync_sst.conf ] && return
+    kill -$((status - 128)) $$
+  fi
+  exit $status
+}
 if [ ! -e started ]; then
   touch started
-  exec "$@" $FIRST_START
+  serve "$@" $FIRST_START
 fi
 rm -f hold position bootstrap server.pid
 while :; do
-  trap - TERM
   rm -f recovery.log
   "$@" --wsrep-recover --log-error="$PWD/recovery.log"
   position=$(sed -n 's/.*Recovered position: *//p' recovery.log | tail -n 1)
@@ -35,14 +50,8 @@ while :; do
     new_cluster=--wsrep-new-cluster
   fi
   rm -f position bootstrap
-  trap : TERM
-  sh -c 'echo $$ > server.pid; exec "$@"' sh "$@" $new_cluster ${position:+--wsrep-start-position=$position}
-  status=$?
-  rm -f server.pid
-  [ -e hold ] || break
+  serve "$@" $new_cluster ${position:+--wsrep-start-position=$position}
 done
-[ $status -le 128 ] || kill -$((status - 128)) $$
-exit $status
 """
 #: Stops the server of a restarted node, makes it forget its last primary component, and prints its position.
 HOLD = """\
