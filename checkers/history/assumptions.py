@@ -208,6 +208,14 @@ def explained_field_options(mappings: Sequence[str]) -> str:
     return options
 
 
+def remedy_for_unread(name: str) -> str:
+    """Return the advice on a field that no reader used. Ignoring it comes last, since that can hide a violation."""
+    return (
+        "have it checked with --convert FILE.py:FUNCTION, or give "
+        f"{field_options([f'ignore={name}'])} if it has no bearing on what the operation did or saw"
+    )
+
+
 def notes_on(assumptions: Iterable[Assumption]) -> tuple[str, ...]:
     """Return a note that lists the input that the check ignored, or no note if it ignored nothing."""
     subjects = [item.subject for item in assumptions if item.chosen == UNUSED]

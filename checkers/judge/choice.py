@@ -290,9 +290,8 @@ class _Shape:
             model = "kv"
         if model is None or (model == "multi-register" and self._is_kafka()):
             return self._choose_workload()
-        if (
-            names <= {*READS, *WRITES, "set", "cas", "delete"}
-            and self._evidence_beyond("kv") is Evidence.CLEAR
+        if names <= {*READS, *WRITES, "set", "cas", "delete"} and (
+            "previous_values" in self.history.ignored or self._evidence_beyond("kv") is Evidence.CLEAR
         ):
             return self._choice_of(REPORTING_KV, "; in this model, updates return what the key held")
         refine = {

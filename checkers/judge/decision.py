@@ -235,7 +235,25 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
     if unexplained and first.valid == "invalid":
         warning = f"{unexplained[0]}; if that changes what an operation does, this violation may not be real"
         judged = replace(judged, verdicts=[replace(first, evidence=(warning, *first.evidence)), *others])
+    if first.valid == "invalid" and (warning := _warning_on_times(history, choices[0].target)):
+        first, *others = judged.verdicts
+        judged = replace(judged, verdicts=[replace(first, evidence=(warning, *first.evidence)), *others])
     return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(guesses))
+
+
+def _warning_on_times(history: History, model: object) -> str:
+    """Return a warning if the model reads times, and they lie so close that their unit may be wrong; else ""."""
+    details_read = getattr(model, "details_read", ())  # only a user's model has these
+    if not history.timed or {"call_ns", "ret_ns"}.isdisjoint(details_read):
+        return ""
+    times = [op.time_ns for op in history.lines]
+    span_ns = max(times) - min(times)
+    if span_ns >= 10**9:
+        return ""
+    return (
+        f"the model reads times, and this history lasts only {span_ns} ns. Whole numbers without a unit count as "
+        "nanoseconds; if yours have another unit, this violation may not be real (docs/own-model.md#expiry)"
+    )
 
 
 def _with_zero_counts_tested(

@@ -8,7 +8,7 @@ from functools import reduce
 from typing import NamedTuple
 
 from splitbrain.checkers.history import AmbiguousHistoryError, History, refusal
-from splitbrain.checkers.history.assumptions import Alternative, Assumption
+from splitbrain.checkers.history.assumptions import Alternative, Assumption, remedy_for_unread
 from splitbrain.checkers.verdict.unchecked import Unchecked
 
 #: Combinations of alternatives that are tried for one history.
@@ -71,7 +71,7 @@ def require_certainty(history: History, unchecked: Sequence[Unchecked], trials: 
     """
     problems = [part.note() for part in unchecked]
     for assumption in (trial.assumption for trial in trials if not trial.assumption.is_advice):
-        remedy = assumption.remedy or "remove it, or give --field ignore=NAME"
+        remedy = assumption.remedy or remedy_for_unread("NAME")
         others = "".join(f"; or {alternative.option}" for alternative in assumption.alternatives)
         problems.append(f"{assumption.subject} {assumption.chosen} (to settle that: {remedy}{others})")
     if problems:

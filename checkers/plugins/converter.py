@@ -187,8 +187,8 @@ def _event(fields: dict[str, Any]) -> ConvertedEvent:
 
 
 def _time(time: Any, name: str) -> int | float | Decimal | str:
-    """Return a time as a finite number, or as an ISO 8601 date."""
-    if type(time) is float and math.isfinite(time) and not time.is_integer():
+    """Return a time as a finite number, or as an ISO 8601 date. A decimal stays one, since its type gives its unit."""
+    if type(time) is float and math.isfinite(time):
         return time
     text = str(time).strip()
     try:
@@ -196,7 +196,8 @@ def _time(time: Any, name: str) -> int | float | Decimal | str:
             dt.datetime.fromisoformat(text)
             return text
         if (time if type(time) is Decimal else Decimal(text)).is_finite():
-            return number(text)
+            is_decimal = isinstance(time, Decimal) or "." in text
+            return Decimal(text) if is_decimal else number(text)
     except (ValueError, ArithmeticError):
         pass
     raise ValueError(f"`{name}` must be a number, a datetime, or an ISO 8601 date with a time")

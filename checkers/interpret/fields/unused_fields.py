@@ -24,6 +24,7 @@ from splitbrain.checkers.history.assumptions import (
     Assumption,
     by_fields,
     field_options,
+    remedy_for_unread,
 )
 from splitbrain.checkers.history.synonyms import CONTROLS, REMOVALS
 from splitbrain.checkers.history.values import same
@@ -82,7 +83,7 @@ class UnusedFields(FieldTable):
                 yield assumption
                 continue
             if vocabulary.is_annotation(name):
-                yield Assumption(f'the field "{name}"')
+                yield Assumption(f'the field "{name}"', remedy=self._remedy(name))
                 continue
             if self._is_constant(name):
                 remedy = f"give {field_options([f'ignore={name}'])}"
@@ -117,9 +118,9 @@ class UnusedFields(FieldTable):
 
             if not mappings:
                 if self._is_on_all(column, "invoke") or self._is_on_all(column, "ok"):
-                    yield Unread(f'the field "{name}"', name=name)
+                    yield Unread(f'the field "{name}"', remedy=self._remedy(name), name=name)
                 else:
-                    yield Unexplained(f'the field "{name}"', name=name)
+                    yield Unexplained(f'the field "{name}"', remedy=self._remedy(name), name=name)
                 continue
             if example_position is None:
                 example_position = next(at for at in self.client_positions if column[at] is not None)
@@ -133,6 +134,14 @@ class UnusedFields(FieldTable):
                 remedy,
                 is_about_results=self._repeats_results(name),
             )
+
+    def _remedy(self, name: str) -> str:
+        """Return the advice on a field that fits no role. It warns of one inside an object that only lookups have."""
+        column = self.columns[name]
+        fs = {self.events[at].f for at in self.client_positions if column[at] is not None}
+        if "." in name and fs and fs <= VALUE_RETURNING:
+            return f"it may be part of the result of {min(fs)}, so {remedy_for_unread(name)}"
+        return remedy_for_unread(name)
 
     def _is_only_answer(self, name: str) -> bool:
         """Whether no read has a result, and of all unused fields only this one could hold them."""

@@ -1,7 +1,8 @@
 """Parses timestamps and durations, and recognizes the names of the fields that hold them.
 
 Rules of this module
-    1. Whole numbers are nanoseconds and numbers with a fraction are seconds, unless the name of the column has a unit.
+    1. Integers are nanoseconds and decimals are seconds, unless the name of the column has a unit. Whole decimals that
+       are too large for seconds, such as 1.7e18, are nanoseconds too.
     2. Dates and times of day may be in ISO 8601, or in the formats of spreadsheets and logs. Durations may have units.
     3. An ambiguous spelling, such as ``01/02/2026`` or ``1,005``, is read in one way for the whole column. If several
        ways remain possible, they must give the same order.
@@ -40,6 +41,8 @@ _ANY_UNIT = "|".join(sorted(_UNITS, key=len, reverse=True))
 _NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "date_time")
 #: A time with a larger decimal exponent is rejected.
 _EXPONENT_MAX = 100
+#: As seconds since 1970, this is the year 2096.
+_SECONDS_MAX = 4 * 10**9
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
 _TIME_NAME = lazy_pattern(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
 
@@ -214,7 +217,9 @@ def _to_nanoseconds(numbers: Sequence[Any], unit: int) -> list[int | None]:
     """Convert numbers to nanoseconds, inferring a missing unit by rule 1."""
     known = [value for value in numbers if value is not None]
     if not unit:
-        unit = 1 if all(value == int(value) for value in known) else 10**9
+        are_whole = all(value == int(value) for value in known)
+        are_integers = all(type(value) is int for value in known)
+        unit = 1 if are_integers or (are_whole and max(map(abs, known)) >= _SECONDS_MAX) else 10**9
     return [None if value is None else _billionths(value) * unit // 10**9 for value in numbers]
 
 

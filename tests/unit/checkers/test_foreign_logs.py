@@ -145,3 +145,75 @@ def test_a_foreign_layout_gets_a_draft(run, name, text):
     _, output = run(name, text)
     assert "def convert(" in output
     assert "correct or remove it" not in output
+
+
+EXPIRING = """
+from decimal import Decimal
+from splitbrain import Inconsistent
+
+class Expiring:
+    name = "expiring"
+    def initial(self):
+        return 0
+    def step(self, deadline, operation):
+        if operation.f == "set":
+            return operation.call_ns + 10 * 10**9
+        return deadline if (operation.call_ns < deadline) == operation.result else Inconsistent("wrong life")
+
+def convert(record):
+    time = {time}
+    return dict(process=0, start=time, end=time, f=record["f"], result=record["alive"])
+"""
+
+
+@pytest.mark.parametrize(
+    ("time", "code"),
+    [
+        ("float(record['t'])", 0),
+        ("Decimal(record['t'])", 0),
+        ("str(float(record['t']))", 0),
+        ("record['t'] * 10**9", 0),
+        ("1.7e18 + record['t'] * 1e9", 0),
+        ("record['t']", 1),
+    ],
+)
+def test_the_unit_of_a_converted_time_follows_its_type(run, tmp_path, time, code):
+    own = tmp_path / "own.py"
+    own.write_text(EXPIRING.format(time=time))
+    log = [("set", 0, True), ("probe", 2, True), ("probe", 12, False)]
+    text = "".join(json.dumps({"f": f, "t": t, "alive": alive}) + "\n" for f, t, alive in log)
+    actual, output = run("log.jsonl", text, "--model", f"{own}:Expiring", "--convert", f"{own}:convert")
+    assert actual == code
+    assert ("count as nanoseconds" in output) == bool(code)
+
+
+def test_advice_on_a_part_of_a_result_first_offers_to_check_it(run):
+    log = [
+        {"thread": 1, "method": "put", "key": "k", "value": "a", "start": 1, "end": 2},
+        {
+            "thread": 1,
+            "method": "get",
+            "key": "k",
+            "entry": {"value": "a", "kind": "PUT"},
+            "start": 3,
+            "end": 4,
+        },
+    ]
+    code, output = run("log.json", json.dumps(log), "--model", "kv", "--strict")
+    assert code == 254
+    assert "may be part of the result of get" in output
+    assert output.index("--convert") < output.index("--field ignore=entry.kind if it has no bearing")
+    assert "def convert(" in output
+
+
+@pytest.mark.parametrize("write", [{"f": "putIfAbsent"}, {"f": "put", "nx": True}])
+@pytest.mark.parametrize(("result", "code"), [("a", 1), (None, 0)])
+def test_declared_previous_values_choose_the_model_that_checks_them(run, write, result, code):
+    log = [
+        write | {"type": "invoke", "value": "a"},
+        write | {"type": "ok", "value": result},
+        {"type": "invoke", "f": "get"},
+        {"type": "ok", "f": "get", "value": "a"},
+    ]
+    text = "".join(json.dumps(one | {"process": 0, "key": "k"}) + "\n" for one in log)
+    assert run("log.jsonl", text, "--assume", "previous-values")[0] == code
