@@ -283,6 +283,11 @@ def bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryE
         return kind(
             f"{source}: the layout is not a known one, since line 1 has no field {missing[1]}: {text!r}"
         )
+    if number == 1 and raw.rstrip().endswith(b"["):
+        return kind(
+            f"{source}: the layout is not a known one, since line 1 opens a list: {text!r}; "
+            "--convert FILE.py:FUNCTION reads it with --format json; see docs/convert.md"
+        )
     return kind(
         f"{source}: line {number}{column} is not a history event ({reason}): {text!r}; correct or remove it"
     )

@@ -68,6 +68,9 @@ NAMED_ASSUMPTIONS = {
     "unlogged_commits": NamedAssumption(
         "unlogged-commits", "a transaction without a logged end may have committed"
     ),
+    "unlogged_rollbacks": NamedAssumption(
+        "unlogged-rollbacks", "a transaction without a logged end has not committed"
+    ),
     "previous_values": NamedAssumption(
         "previous-values", "a write must return the previous value of its key"
     ),

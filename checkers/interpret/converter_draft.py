@@ -22,7 +22,7 @@ from typing import Any
 from splitbrain.checkers.formats.raw_records import split_records
 from splitbrain.checkers.formats.unpack import Text
 from splitbrain.checkers.history import SCAN, HistoryError
-from splitbrain.checkers.history.synonyms import CONTROLS, STATEMENTS
+from splitbrain.checkers.history.synonyms import CONTROLS, SPELLINGS, STATEMENTS
 from splitbrain.checkers.interpret.detection import HEAD_BYTES, format_of_head
 from splitbrain.checkers.interpret.fields import word
 from splitbrain.checkers.interpret.fields.span_fields import ANSWERS, ARGUMENTS, NAMES, REQUESTS, RESPONSES
@@ -129,7 +129,8 @@ def _records_of(data: bytes, name: str, *, is_unrecognized: bool) -> tuple[str, 
         data = data[: data.rfind(b"\n", 0, _BYTES_MAX) + 1]
     detected = format_of_head(data[:HEAD_BYTES].decode("utf-8", "replace"))
     # A text of no known format is a table with unfamiliar names, or else a log.
-    for file_format in [detected] if detected and not is_unrecognized else ["csv", "text"]:
+    # One JSON document over several lines may begin as JSON Lines do.
+    for file_format in [detected, "json"] if detected and not is_unrecognized else ["csv", "text"]:
         with suppress(HistoryError):
             records = split_records(Text(data, False), file_format, name).records[:_RECORDS_MAX]
             if file_format == "text":
@@ -254,12 +255,18 @@ class _Draft:
         return next((path for path in self._paths if fits(field_of(path[-1]))), None)
 
     def _column_of_operations(self) -> _Path | None:
-        """Return the first column of which most values are known operations."""
+        """Return the first column of which most values are known operations, or else a column of words with one."""
+        known = {*OPERATIONS, *STATEMENTS, *CONTROLS, *SPELLINGS}
+        candidates = []
         for path in self._paths:
             names = {usual_name(word(row.get(path)).rstrip(";")) for row in self._rows}
-            if 2 * len(names & {*OPERATIONS, *STATEMENTS, *CONTROLS}) > len(names):
+            if 2 * len(names & known) > len(names):
                 return path
-        return None
+            # Any prose has a known verb at some position, so the bare words of a line need a majority.
+            is_labelled = not path[0].startswith("word ") and all(path in row for row in self._rows)
+            if is_labelled and names & known and len(names) <= _BRANCHES_MAX:
+                candidates.append(path)
+        return candidates[0] if candidates else None
 
     def lines(self, function: str) -> Iterator[str]:
         """Yield the lines of the function with this name."""
@@ -331,7 +338,7 @@ class _Draft:
         if verb in (INSERT, UPDATE) and self._has_statements:  # it says more than "write"
             return json.dumps(verb)
         f = usual_name(name)
-        if f in STATEMENTS or f in CONTROLS or f in OPERATIONS:
+        if f in STATEMENTS or f in CONTROLS or f in OPERATIONS or f in SPELLINGS:
             return json.dumps(f)
         return _cell(None, "read, write, delete, cas, scan or another name")
 

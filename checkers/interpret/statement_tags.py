@@ -80,6 +80,8 @@ def id_field(names: Collection[str], mapping: FieldMapping) -> str:
 def may_have_statements(fs: Collection[str], names: Collection[str], mapping: FieldMapping) -> bool:
     """Whether a log with the operations `fs`, and further fields with these `names`, may have statements to group."""
     usual_fs = set(map(usual_name, fs))
+    if BEGIN in fs and COMMIT in fs:  # even if no statement is known, so that the error names that statement
+        return True
     if usual_fs.isdisjoint(STATEMENTS):
         return False
     # Only a literal "begin" counts here, and not a synonym such as "start".

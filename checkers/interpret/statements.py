@@ -34,7 +34,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, HistoryError, Op, OpType, is_transaction
-from splitbrain.checkers.history.assumptions import INVALID, Alternative, Assumption, assume_field
+from splitbrain.checkers.history.assumptions import (
+    INVALID,
+    Alternative,
+    Assumption,
+    assume_field,
+    assume_option,
+)
 from splitbrain.checkers.history.calls import Call, calls_of
 from splitbrain.checkers.history.scans import as_scans
 from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, ROLLBACK, STATEMENTS
@@ -55,6 +61,8 @@ from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 
 #: ``--assume unlogged-commits`` puts this word into `History.ignored`.
 UNLOGGED_COMMITS = "unlogged_commits"
+#: The word of the opposite declaration. If both are given, the first one holds.
+UNLOGGED_ROLLBACKS = "unlogged_rollbacks"
 GROUPED_NOTE = "statements were grouped into transactions, each cited by its first and its last index"
 _QUERIES = ("r", SCAN)  # the kinds of statements that only read
 
@@ -246,7 +254,7 @@ class Grouping:
         # Its commit may be missing from the log, if the begin says so or the user gave --assume unlogged-commits.
         if first.argument == LATE_COMMIT or UNLOGGED_COMMITS in self._history.ignored:
             return "info", None
-        if self._unfinished is None:
+        if self._unfinished is None and UNLOGGED_ROLLBACKS not in self._history.ignored:
             self._unfinished = first
         return "fail", first_error
 
@@ -300,9 +308,8 @@ def _assumption_on_unfinished(first: Call) -> Assumption:
     """Return the guess that a transaction without an end has failed. A violation is checked again without it."""
     subject = f"the transaction without a commit or rollback at index {first.invoke.index}"
     other = Alternative((assume_field(UNLOGGED_COMMITS),), meaning="if the log may lack its commit")
-    return Assumption(
-        subject, INVALID, (other,), remedy="add its rollback", chosen="was taken to have failed"
-    )
+    remedy = f"give {assume_option(UNLOGGED_ROLLBACKS)} if it never committed"
+    return Assumption(subject, INVALID, (other,), remedy=remedy, chosen="was taken to have failed")
 
 
 def outcome_of_commit(commit: Call) -> OpType | None:

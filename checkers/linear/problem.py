@@ -270,6 +270,7 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
                 if history.format == "memory":
                     way = "in the converter or the recording code"
                 remedy += f", or give it one of those names {way}"
+                remedy += ". If no built-in model has all the operations, write your own (docs/own-model.md)"
             elif operation.f == "cas" and not isinstance(operation.argument, tuple):
                 remedy = (
                     "name the field with the expected value as in --field old=FIELD, build the pair with "

@@ -72,6 +72,7 @@ DECLARABLE = (
     NON_ATOMIC,
     "descending_bounds",
     "unlogged_commits",
+    "unlogged_rollbacks",
     "previous_values",
     "exact_counts",
     "hidden_conditions",

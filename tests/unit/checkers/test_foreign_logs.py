@@ -217,3 +217,43 @@ def test_declared_previous_values_choose_the_model_that_checks_them(run, write, 
     ]
     text = "".join(json.dumps(one | {"process": 0, "key": "k"}) + "\n" for one in log)
     assert run("log.jsonl", text, "--assume", "previous-values")[0] == code
+
+
+@pytest.mark.parametrize("options", [[], ["--format", "json"]])
+def test_an_object_with_a_record_on_each_line_gets_a_draft(run, options):
+    text = '{"db":"d","steps":[\n{"conn":1,"op":"insert","row":1},\n{"conn":1,"op":"begin"}\n]}\n'
+    _, output = run("a.json", text, *options)
+    assert 'document["steps"]' in output
+    assert "correct or remove it" not in output
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [([], 254), (["--assume", "unlogged-commits"], 0), (["--assume", "unlogged-rollbacks"], 1)],
+)
+def test_an_open_transaction_has_an_answer_for_each_meaning(converted, options, code):
+    log = transaction("a", f="write", key=1, value=1)[:2] + transaction("b", f="read", key=1, result=1)
+    actual, output = converted(log, "--model", "serializable", *options)
+    assert actual == code
+    assert options or "--assume unlogged-rollbacks" in output
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "verb"),
+    [
+        ("a.csv", "t,verb,key\n1,setex,a\n2,get,a\n3,expire,a\n", "setex"),
+        ("a.log", "10:01 [info] cmd=incr key=a reply=1\n10:02 [info] cmd=incr key=a reply=3\n", "incr"),
+    ],
+)
+def test_one_known_verb_shows_the_column_of_operations(run, name, text, verb):
+    assert f'if name == "{verb}":' in run(name, text)[1]
+
+
+def test_an_unsupported_operation_points_to_a_model_of_ones_own(converted):
+    log = [{"f": "add", "key": 1, "value": 1}, {"f": "delete", "key": 1}]
+    assert "docs/own-model.md" in converted(log, "--model", "counter")[1]
+
+
+def test_a_transaction_with_only_an_unknown_statement_names_it(converted):
+    _, output = converted(transaction("a", f="count", result=1), "--model", "serializable")
+    assert "is no read, write, delete or scan" in output
