@@ -148,7 +148,10 @@ def _fields_of(item: Any) -> dict[str, Any]:
     else:
         raise TypeError("return a dict, a list of dicts, or None")
     if "time_ns" in fields and "time" not in fields:
-        fields["time"] = fields.pop("time_ns")
+        time_ns = fields.pop("time_ns")
+        if type(time_ns) is float and math.isfinite(time_ns):
+            time_ns = round(time_ns)  # as a `time`, a float would mean seconds
+        fields["time"] = time_ns
     return fields
 
 
