@@ -101,7 +101,7 @@ def doubt_on_cells(
 
 
 def _remedies(field: UnreadField, cell: Any) -> Iterator[str]:
-    """Yield a sentence for each meaning that the cell may have."""
+    """Yield a remedy for each meaning that the cell may have."""
     yield "a violation was found, and that operation is part of it"
     if field.is_converted:
         yield 'If that value means that it failed, give that operation the type "fail"'

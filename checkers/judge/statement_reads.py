@@ -96,7 +96,7 @@ def _item(key: Any, value: Any) -> _Item:
 
 
 class _Writes(NamedTuple):
-    """What the calls of a history have written. A key is given as text.
+    """The values that the calls of a history have written. A key is given as text.
 
     Attributes:
         committed: the items that were committed, or may have been.

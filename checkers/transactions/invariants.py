@@ -46,7 +46,7 @@ _State = tuple[Hashable, ...]
 
 
 class _Effect(msgspec.Struct, frozen=True, gc=False):
-    """What a transaction has read from others, what of that it needs when it commits, and what it leaves."""
+    """The values that a transaction has read from others, needs when it commits, and leaves."""
 
     transaction: Transaction
     reads: _Values
@@ -244,9 +244,8 @@ class _Group:
         states = self._reachable_states()
         if states is None:
             return None
-        possible: dict[
-            tuple[Any, ...], set[_State]
-        ] = {}  # for some keys, the values that they can have together
+        # For some keys, the values that they can have together.
+        possible: dict[tuple[Any, ...], set[_State]] = {}
         for effect in self._effects:
             keys = tuple(effect.reads)
             if keys not in possible:

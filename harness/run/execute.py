@@ -209,10 +209,8 @@ def _allow_for_silent_follower(plan: Plan, run_dir: Path, record: RunRecord, pro
             record.ending = Ending(Reason.INTERRUPT, record.end_ns // 1_000_000)
             record.add_problems("the wait for a silent follower was not measured", code="interrupted")
             return plan
-        except (
-            SetupError,
-            CutShort,
-        ) as error:  # a run with a problem neither passes nor is blamed for a stall
+        except (SetupError, CutShort) as error:
+            # A run with a problem neither passes nor is blamed for a stall.
             problem = (
                 f"the run had a long outage, and the wait for a silent follower cannot be measured: {error}"
             )

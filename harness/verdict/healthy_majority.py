@@ -277,9 +277,8 @@ def _healthy_nodes(impacts: Sequence[Impact], running: set[str], delay_ms: float
     rules_by_link: dict[Link, list[LinkRule]] = {}  # the network faults, by (sender, receiver)
     for impact in impacts:
         if impact.slowed or impact.crash_points:
-            return (
-                Doubt.SLOW_NODE
-            )  # a node that is slow, or may crash at any moment, is neither healthy nor down
+            # A node that is slow, or may crash at any moment, is neither healthy nor down.
+            return Doubt.SLOW_NODE
         running = running.difference(impact.killed, impact.paused)
         for link, rule in impact.rules.links.items():
             rules_by_link.setdefault(link, []).append(rule)

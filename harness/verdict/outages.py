@@ -9,7 +9,7 @@ An *outage* lasts from a failed or slow update until the next update succeeds; l
 
 Rules
     1. An outage ends with its last failure if no success follows. It also does if the load ends, and the recovery then
-       finds the system serving at once: nobody has asked in between.
+       finds the system serving at once: no client has asked in between.
     2. If the system may have shards, a single key can have an outage. Rarely used keys would exaggerate it, so it ends
        with the last failure before a long pause in its requests. It is left out if all keys shared most of it.
     3. A stall of one node, and the wait for a write in a bare majority, are outages too.

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from splitbrain.checkers import read_history
 from splitbrain.harness.cli import main
 
 HEADER = "thread,start_ms,end_ms,method,key,value,returned\n"
@@ -185,6 +186,17 @@ def test_the_unit_of_a_converted_time_follows_its_type(run, tmp_path, time, code
     actual, output = run("log.jsonl", text, "--model", f"{own}:Expiring", "--convert", f"{own}:convert")
     assert actual == code
     assert ("count as nanoseconds" in output) == bool(code)
+
+
+def test_a_converted_float_in_time_ns_is_nanoseconds(tmp_path):
+    (tmp_path / "log.txt").write_text("invoke 5\nok 12\n")
+
+    def convert(line):
+        kind, time = line.split()
+        return {"process": 0, "type": kind, "f": "write", "value": 1, "time_ns": float(time)}
+
+    invocation, completion = read_history(tmp_path / "log.txt", "text", convert=convert).lines
+    assert completion.time_ns - invocation.time_ns == 7
 
 
 def test_advice_on_a_part_of_a_result_first_offers_to_check_it(run):
