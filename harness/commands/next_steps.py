@@ -28,6 +28,7 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.obstacles import Cause
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.resolve import resolve
+from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import APPLICATION
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SplitbrainError
@@ -168,6 +169,10 @@ def _applies(gap: Gap, config: Config) -> bool:
     # The roles count only with as many nodes as the adapter declares.
     config = config.replace(nodes=system_of(config).node_count or config.nodes)
     is_application = model.profile_of(config).name == APPLICATION.name
+    adapter = system_of(config).adapter
+    has_fixed_primary = adapter is not None and adapter.failover_s == 0
+    if gap.key == Situation.LEADER_TRANSFER and has_fixed_primary:
+        return False
     if gap.key in obstacles.OF_REPLICAS:
         return replication.is_replicated(config) and not is_application
     if gap.key == obstacles.REWRITES:  # an application compacts no files, only its database does

@@ -150,6 +150,10 @@ def _next_steps(result: Night, args: argparse.Namespace) -> list[str]:
     budget = [] if args.budget is None else ["--budget", args.budget]
     this_night = ["splitbrain", "nightly", *result.arguments, *jobs]
     again = shell_command(*this_night, *budget)
+    has_unknown_runs = any(campaign.unclear for campaign in result.campaigns)
+    has_open_findings = any(finding.valid != "valid" for finding in result.findings)
+    if result.interrupted and not (result.problems or has_unknown_runs or has_open_findings):
+        return [f"next, run again, and let it finish: {again}"]
     if result.valid != "valid":
         return [f"next, fix the cause that is reported above, and run again: {again}"]
     if any(campaign.missing_checks for campaign in result.campaigns):

@@ -115,10 +115,11 @@ def main(args: argparse.Namespace) -> int:
         )
     # A system's contracts are the names of the workloads whose operations it implements.
     workloads = [name for name in system.contracts if name != "causal"]
-    if ":" in suite.config.workload:  # `init` writes stubs for a built-in one, which the suite does not need
-        workloads = [name for name in workloads if not has_stubs(adapter, name)]
-    elif not workloads:
+    if not workloads and ":" not in suite.config.workload:
         suite = _with_workload_of_file(suite, adapter)
+    # `init` writes stubs for one workload. A suite that names another does not need them.
+    if "workload" in suite.explicit and not has_stubs(adapter, suite.config.workload):
+        workloads = [name for name in workloads if not has_stubs(adapter, name)]
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
     # With a fixed seed, a step that fails on `virtual` fails again.
     # With low thresholds, the nodes log snapshots of their own, which the adapter's patterns must not match.

@@ -18,10 +18,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.obstacles import Cause
+from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import RefusedCall, Valid
 from splitbrain.harness.nightly import quotas
@@ -30,7 +32,7 @@ from splitbrain.harness.record.left_behind import Entry
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
-from splitbrain.harness.reproduce.forms import FormName
+from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.reproduce.trials import CUT, Kind
 from splitbrain.harness.subjects.base import Result
 
@@ -133,6 +135,15 @@ class Finding:
         """For a failure of a real cluster, whether it recurs on virtual time, or why that is not known."""
         stored = self.saved.failure.exact_form if self.saved and self.state in FAILING else ""
         return self.moves.get(FormName.EXACT, stored)
+
+    @property
+    def shrink_command(self) -> str:
+        """The command that shrinks it, if it fails and its saved plan is not fully shrunk; otherwise ""."""
+        if self.saved is None or self.state not in FAILING:
+            return ""
+        if self.saved.form(FormName.BEST).state is not FormState.UNSHRUNK:
+            return ""
+        return shell_command("splitbrain", "shrink", str(from_here(self.saved.directory)))
 
     @property
     def evidence(self) -> Evidence:

@@ -59,6 +59,8 @@ def _failure_lines(finding: Finding, *, shows_timeline: bool, is_verbose: bool) 
     # A failure that was saved can be replayed from its folder, and needs no seed.
     if finding.command and (is_verbose or finding.saved is None):
         yield f"  to rerun its seed: {finding.command}"
+    if finding.shrink_command:
+        yield f"  it is not fully shrunk yet; to shrink it: {finding.shrink_command}"
     if finding.run_dir is not None:
         yield f"  read more: {from_here(finding.run_dir) / PAGE}"
 

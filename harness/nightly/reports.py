@@ -44,6 +44,8 @@ from splitbrain.harness.record.files import PAGE, STORY, write_atomically
 from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce.forms import FormName
+from splitbrain.harness.systems.contract import System
+from splitbrain.harness.verdict.gaps import gaps_of
 from splitbrain.harness.verdict.signature import describe
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
@@ -295,6 +297,8 @@ def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
             shell_command("splitbrain", "confirm", str(from_here(finding.saved.directory))),
             "tests your fix, and records the result.",
         )
+    if finding.shrink_command:
+        yield finding.shrink_command, "shrinks the saved failure, which is not fully shrunk yet."
     if finding.command:
         yield finding.command, "reruns the seed that found the failure, and needs no saved files."
     if finding.run_dir is not None:
@@ -356,6 +360,20 @@ def _escaped(text: str) -> str:
     return re.sub(r"[\\`*_\[\]<>&~|#]", r"\\\g<0>", one_line(text))
 
 
+def _with_code(text: str, advice: str) -> str:
+    r"""Escape a line, but keep the code spans of `advice`, and those that name or set an attribute of an adapter.
+
+    >>> print(_with_code("`a_b` failed; add `def scan()` and `settle_s = 1`", advice="add `def scan()`"))
+    \`a\_b\` failed; add `def scan()` and `settle_s = 1`
+    """
+    parts = []
+    for part in re.split("(`[^`]+`)", one_line(text)):
+        span = re.fullmatch(r"`(\w+)[^`]*`", part)
+        is_own = span is not None and (part in advice or span[1] in System.__annotations__)
+        parts.append(part if is_own else _escaped(part))
+    return "".join(parts)
+
+
 def _suite_row(campaign: SuiteCampaign) -> str:
     tally = campaign.tally
     counts = f"{tally.seeds} | {tally.ops} | {tally.faults} | {tally.wall_seconds / 60:.1f}"
@@ -369,7 +387,9 @@ def _coverage(campaign: SuiteCampaign) -> list[str]:
         return [f"{heading} {_escaped('; '.join(lines))}", ""] if lines else []
     lines.append("the flags above are those of a sweep; a suite takes them as settings (docs/settings.md)")
     heading += f" workload {_code_span(short(config.workload))} on cluster `{config.cluster}`"
-    return [heading, "", *(f"{'  ' * line.startswith(' ')}- {_escaped(line.strip())}" for line in lines), ""]
+    advice = " ".join(str(gap.obstacle) for gap in gaps_of(campaign.tally.exercise, is_campaign=True))
+    items = [f"{'  ' * line.startswith(' ')}- {_with_code(line.strip(), advice)}" for line in lines]
+    return [heading, "", *items, ""]
 
 
 def _unknown_runs(campaign: SuiteCampaign) -> Iterator[str]:

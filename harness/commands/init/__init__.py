@@ -147,6 +147,8 @@ def _init_application(args: argparse.Namespace) -> int:
         f"clients will use port {entry.port} of {entry.role or 'the services that listen on it'}\n"
         f"next, run: {shell_command('splitbrain', 'run', '--config', str(args.directory / f'{name}.toml'))}\n"
         f"that checks only recovery; to check data, complete `add` and `elements` in {args.directory / name}.py\n"
+        "or write the methods of another workload, such as unique-ids or queue (docs/own-system.md)\n"
+        f"to test those methods, run: {shell_command('splitbrain', 'verify', str(args.directory / f'{name}.toml'))}\n"
         f"the CI job runs: {shell_command('splitbrain', 'nightly', str(args.directory / f'{name}.toml'))}\n"
     )
     return EXIT_VALID

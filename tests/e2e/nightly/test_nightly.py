@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 from unittest.mock import Mock
 from xml.etree import ElementTree as ET
@@ -12,9 +13,10 @@ import pytest
 from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER
+from splitbrain.harness.commands.nightly import _next_steps
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly import night as nights
-from splitbrain.harness.nightly import recheck, reports, settings
+from splitbrain.harness.nightly import plain_text, recheck, reports, settings
 from splitbrain.harness.nightly.findings import Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.files import try_lock
@@ -236,12 +238,18 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
 
     done = nights.run(wanted, 2, 1, Mock(), save)
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
+    assert "to shrink it: splitbrain shrink " in "\n".join(plain_text.lines(done))
+    assert "`splitbrain shrink " in reports.markdown(done)
     assert "valid order" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = map(corpus.read, corpus.directories(wanted.failures))
     assert (
         run_task(Task(Prepared(saved.plan.config), saved.plan.seed, keep=False, plan=saved.plan)).valid
         == "invalid"
     )
+
+    done.findings.clear()
+    (step,) = _next_steps(done, argparse.Namespace(jobs=None, budget=None))
+    assert step.startswith("next, run again, and let it finish: splitbrain nightly")
 
 
 def test_two_nights_at_once_in_one_folder(cli, night, tmp_path):

@@ -74,6 +74,23 @@ def test_an_application_with_a_counter_passes_without_advice_for_replicas(perfor
     assert "digests" not in done.stdout
 
 
+@pytest.mark.parametrize(
+    "methods",
+    [
+        "next_id",
+        *(
+            pytest.param(methods, marks=pytest.mark.long)
+            for methods in ("enqueue = dequeue", "acquire = release", "send = poll = assign", "txn")
+        ),
+    ],
+)
+def test_an_adapter_of_a_workload_without_a_probe_passes(perform, tmp_path, methods):
+    (tmp_path / "adapter.py").write_text(f"{ADAPTER}class Other(Own):\n    {methods} = Own.bump\n")
+    done = perform("verify adapter.py:Other --cluster virtual")
+    assert done.returncode == 0, done
+    assert re.search("ok +`connect` raises no error", done.stdout)
+
+
 def test_a_counter_that_does_not_count_fails(perform):
     done = perform("verify adapter.py:Forgetful --cluster virtual")
     assert done.returncode == 1, done
@@ -122,3 +139,9 @@ def test_the_application_that_init_writes_passes_without_advice_for_its_stubs(pe
     assert done.returncode == 0, done
     assert "no operation was tested" in done.stdout
     assert "sweep_workloads" not in done.stdout
+
+    with (tmp_path / "deployment.py").open("a") as file:
+        file.write("Deployment.next_id = lambda self, api, key: 1\n")
+    suite.write_text(suite.read_text().replace("deployment.py:Pings", "unique-ids"))
+    done = perform("verify deployment.toml")
+    assert done.returncode == 0, done

@@ -22,6 +22,7 @@ from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import availability, gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.exercise_figures import exercise_of
@@ -245,3 +246,12 @@ def test_the_gap_of_unused_workloads_names_the_one_that_its_step_runs():
     assert before.title == "the workload set"
     assert before.obstacle.gives == ("--workload", "set")
     assert after.title == "the workload counter"
+
+
+@pytest.mark.parametrize(("failover_s", "is_advised"), [(0, False), (1, True)])
+def test_transfers_are_advised_only_with_a_failover(prepared, failover_s, is_advised):
+    sweep = prepared(lines=[f"failover_s = {failover_s}"])
+    obstacle = system_of(sweep.config).obstacle_to("transfers")
+    gap = gaps.Gap("transfers", "", obstacle, "leadership-transfers")
+    steps = next_steps.for_gaps([gap], Origin(sweep.config, sweep.explicit), "go on", "COMMAND")
+    assert ("transfer_leadership" in steps[-1]) == is_advised
