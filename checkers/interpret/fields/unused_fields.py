@@ -83,7 +83,7 @@ class UnusedFields(FieldTable):
                 yield assumption
                 continue
             if vocabulary.is_annotation(name):
-                yield Assumption(f'the field "{name}"', remedy=self._remedy(name))
+                yield Assumption(f'the field "{name}"')
                 continue
             if self._is_constant(name):
                 remedy = f"give {field_options([f'ignore={name}'])}"
