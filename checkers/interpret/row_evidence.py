@@ -183,9 +183,8 @@ class RowEvidence:
             return [["delete", target, delete.changed]]
         if not delete.changed:
             return [[SCAN, target, []]]
-        if (
-            delete.outcome == "ok" and "results" not in self._declared
-        ):  # no step can say how many rows it found
+        # No step can say how many rows it found.
+        if delete.outcome == "ok" and "results" not in self._declared:
             self._leave_unchecked(delete, assume_option("results"))
         return [[DELETE_RANGE, target, None]]
 

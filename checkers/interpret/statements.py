@@ -73,9 +73,8 @@ class _Processes:
     def __init__(self, first_unused: int) -> None:
         self.of_connection: dict[Hashable, int] = {}
         self._unused = count(first_unused)
-        self._busy_until: dict[
-            int, int
-        ] = {}  # for each process, the position at which its latest transaction ends
+        # For each process, the position at which its latest transaction ends.
+        self._busy_until: dict[int, int] = {}
 
     def assign(self, group: Group, start: int, end: int) -> int:
         """Return the process for a transaction with these first and last positions."""

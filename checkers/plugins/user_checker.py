@@ -132,9 +132,8 @@ def is_malfunction(verdict: Verdict) -> bool:
     """Whether the verdict is unknown because a user's checker or model raised, or returned an impossible value."""
     if verdict.valid != "unknown" or not verdict.cause:
         return False
-    if (
-        verdict.code == "checker-error" and f"of the model {verdict.model} " in verdict.cause
-    ):  # a `ModelError`
+    # That is the wording of a `ModelError`.
+    if verdict.code == "checker-error" and f"of the model {verdict.model} " in verdict.cause:
         return True
     return verdict.cause.startswith(f"the checker {verdict.checker} ")
 

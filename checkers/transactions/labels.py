@@ -284,9 +284,8 @@ class LabelledHistory:
         It is the order of the completions, except that a transaction waits until all values that it read are written.
         If any order has that property, this one has; so the choices that follow it satisfy read-committed.
         """
-        waiting: dict[tuple[Any, Hashable], list[int]] = defaultdict(
-            list
-        )  # the readers of each unwritten value
+        # The readers of each unwritten value.
+        waiting: dict[tuple[Any, Hashable], list[int]] = defaultdict(list)
         missing_counts = [0] * len(self.transactions)
         ready: list[tuple[int, int]] = []  # a heap of (completion, transaction)
         for t, transaction in enumerate(self.transactions):

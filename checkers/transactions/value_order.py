@@ -131,9 +131,8 @@ def _search_of(
         writes=_column(range(write_start[-1])),
     )
     begun = _column(call.call for call in calls)
-    midpoints = _column(
-        call.call + (call.ret or call.call) for call in calls
-    )  # doubled, so that they are whole
+    # The midpoints are doubled, so that they are whole.
+    midpoints = _column(call.call + (call.ret or call.call) for call in calls)
     search = OrderSearch(columns, split, _column(previous), begun, midpoints)
     search.match_values(
         value_of, _starts(map(len, alike.values())), _column(chain.from_iterable(alike.values()))

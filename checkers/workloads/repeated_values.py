@@ -81,9 +81,8 @@ class _Steps:
         self._forbidden: set[str] = set()
         for name in models_in(model):
             self._forbidden |= forbids(causal.BASE if name == causal.MODEL else name)
-        self._has_real_time = (
-            "G0-realtime" in self._forbidden
-        )  # every model that respects real time forbids this
+        # Every model that respects real time forbids this.
+        self._has_real_time = "G0-realtime" in self._forbidden
         self._has_snapshots = "G2-item" not in self._forbidden or bool(allow)
         # An allowed anomaly may be the one on which a shortcut relies.
         self._labelled = LabelledHistory(history, () if allow else self._forbidden)

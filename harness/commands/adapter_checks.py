@@ -49,10 +49,8 @@ STOP_S = 0.3  # on a busy machine, some threads of a process still run for a mom
 CAS_TRIES = 5
 SNAPSHOT_WRITES = 40  # enough for the nodes to take their own snapshots, at a low threshold
 WRITE_REQUESTS_MAX = 5  # of one write, whose responses are dropped in turn
-COUNTER_BASE, COUNTER_DIGITS = (
-    4,
-    10,
-)  # a write that is repeated after a timeout must not carry into the next digit
+# A write that is repeated after a timeout must not carry into the next digit.
+COUNTER_BASE, COUNTER_DIGITS = 4, 10
 TIMED_OUT = "timed out"  # the error of an operation without a response
 ONE_READER = "this needs a second node that serves reads"
 Result = Literal["ok", "wrong", "unknown", "skipped"]

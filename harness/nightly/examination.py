@@ -56,9 +56,8 @@ class Examiner:
         if not recheck.failure.cut_s and _is_same_run(ran, recheck.saved.first_plan):
             recheck.replace_plans(recheck.saved._replace(failure=replace(recheck.failure, cut_s=cut_s)))
 
-        name = (
-            FormName.RECURRENCE if recheck.saved.confirmation else FormName.BEST
-        )  # `confirm` only adds files
+        # `confirm` only adds files.
+        name = FormName.RECURRENCE if recheck.saved.confirmation else FormName.BEST
         form = recheck.saved.form(name)
         if form.plan is None or form.state is FormState.SHRUNK or not _is_same_run(ran, form.plan):
             return
@@ -243,9 +242,8 @@ class Examiner:
             return plan, None
         ran = plans.read(Path(run_dir, files.PLAN), allow_code=True) if run_dir else None
         if kind.is_traced:
-            if (
-                run_dir and ran and cut.recorded_in(Path(run_dir))
-            ):  # the stored history is that of the whole plan
+            # The stored history is that of the whole plan.
+            if run_dir and ran and cut.recorded_in(Path(run_dir)):
                 plan = self._context.suites[recheck.finding.suite].applied_to(ran)
             return plan, StoredRun(Path(run_dir), directory, 1, lambda _step: None) if run_dir else None
         stored = StoredRun(recheck.saved.directory, directory, REAL_SHRINK_TRIES, lambda _step: None)

@@ -54,9 +54,8 @@ def short(execution: Execution, failure: Failure) -> list[str]:
         *filter(None, [facts.date_advice]),
     ]
     remarks = _remarks(execution, deciding)[:REMARKS_MAX]
-    table = excerpt.read(
-        execution.run_dir, failure
-    )  # the same rows as in the report, the page and `story.txt`
+    # The same rows as in the report, the page and `story.txt`.
+    table = excerpt.read(execution.run_dir, failure)
     return [
         disarmed(truncate(one_line(part), LINE_CHARS))
         for part in (*head, *([] if table.is_trivial else table.lines()), *remarks, *repeatability)

@@ -214,9 +214,8 @@ class Replay:
             rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
             seed = below(rng, trials.SEED_MAX)
             self._next_plan = trials.varied(self.plan, seed, self.tries, rng, unfired=self._unfired).draw()
-            if (
-                self.tries == 1 and self.cut is not None
-            ):  # a change of the server may have delayed the failure
+            # A change of the server may have delayed the failure.
+            if self.tries == 1 and self.cut is not None:
                 self._next_plan = self._whole_plan
         return result, outcome
 

@@ -68,9 +68,8 @@ class Outages:
         self._load_end_ns = round(1e9 * config.time_limit_s)
         self._spans_by_kind: dict[str, list[Span]] = {"update": [], "read": []}
         for span in spans:
-            if (
-                span.error != "mismatch"
-            ):  # a compare-and-set that found another value: no failure, and no update
+            # A compare-and-set that found another value is neither a failure nor an update.
+            if span.error != "mismatch":
                 self._spans_by_kind["read" if is_read(ops[span.invoke_index]) else "update"].append(span)
 
     def longest(self, stalls: Sequence[Stall]) -> Outage | None:
