@@ -64,6 +64,12 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         return f"[{self.invoke.index}..{self.complete.index if self.ret is not None else ''}]"
 
 
+#: Ends the advice to record a result in another form, since following it may remove the evidence.
+FORM_CAVEAT = (
+    "If the store itself returned a malformed result, that may be the bug, and rewriting it would hide it"
+)
+
+
 class UnknownFormError(HistoryError):
     """A response that a checker cannot interpret, and that is therefore no evidence of a violation."""
 
@@ -72,7 +78,8 @@ def unknown_form(call: Call, expected: str) -> UnknownFormError:
     """Return the error for a result that is not what the noun phrase `expected` describes."""
     return UnknownFormError(
         f"the {call.f} {call.span} of process {call.process} returned {show(hashable(call.result), 60)}, but the "
-        f"checker understands only {expected}; record the result in that form, or choose another checker"
+        f"checker understands only {expected}; record the result in that form, or choose another checker. "
+        f"{FORM_CAVEAT}"
     )
 
 

@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -35,7 +36,7 @@ from typing import Any
 from msgspec import structs
 
 from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, HistoryError, Op, paired_places
-from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.calls import FORM_CAVEAT, hashable
 from splitbrain.checkers.history.key_order import Key, as_integer, is_integer, just_above, position
 from splitbrain.checkers.history.values import KEY_CHARS, Words, show
 
@@ -59,6 +60,8 @@ BOUNDS: Mapping[str, type] = {
 PRESENT = Words("any value")
 #: What the checkers report as the value of a key that a scan has listed, but does not cover.
 OUTSIDE_BOUNDS = "listed, although it is out of bounds"
+#: The value of a key that an atomic scan has listed more than once. No client writes it.
+REPEATED = "listed more than once"
 #: A bound with one of these values is not set. That includes false, which equals 0.
 _NO_BOUND: tuple[Any, ...] = (None, "", 0, [], {})
 _NO_END = "\0"  # as in etcd, this `end` means that the range has none
@@ -195,18 +198,32 @@ def argument_of(invocation: Op, completion: Op) -> Any:
     return given
 
 
-def parse_scan(invocation: Op, completion: Op, *, has_integers: bool = False) -> Scan:
+def parse_scan(
+    invocation: Op, completion: Op, *, has_integers: bool = False, is_atomic: bool | None = None
+) -> Scan:
     """Return the scan, or the range of the delete, that these events record.
 
     Raises:
         HistoryError: a bound or the result has an unknown form. The message has no location.
     """
     argument = argument_of(invocation, completion)
-    return scan_of(invocation.f, invocation.key, argument, completion.value, has_integers=has_integers)
+    return scan_of(
+        invocation.f,
+        invocation.key,
+        argument,
+        completion.value,
+        has_integers=has_integers,
+        is_atomic=is_atomic,
+    )
 
 
-def scan_of(f: str, key: Any, argument: Any, result: Any, *, has_integers: bool) -> Scan:
+def scan_of(
+    f: str, key: Any, argument: Any, result: Any, *, has_integers: bool, is_atomic: bool | None = None
+) -> Scan:
     """Return the `Scan` for the name, key, argument and result of a scan, or of the delete of a range.
+
+    `is_atomic` is whether the history declares atomic scans; None if the check does not ask. A key that is listed more
+    than once has the value `REPEATED` in an atomic scan. Any other scan is refused, since some stores permit that.
 
     Raises:
         HistoryError: a bound or the result has an unknown form. The message has no location.
@@ -243,7 +260,7 @@ def scan_of(f: str, key: Any, argument: Any, result: Any, *, has_integers: bool)
 
     listed: dict[Key, Hashable] = {}
     if f != DELETE_RANGE and result is not None:
-        listed = _listed(result, bounds.get("keys"), has_integers=has_integers)
+        listed = _listed(result, bounds.get("keys"), has_integers=has_integers, is_atomic=is_atomic)
 
     # Turn the four bounds on keys into one range that includes its start and excludes its end. The narrower one wins.
     start = position(bounds.get("start", ""))
@@ -366,7 +383,9 @@ def _bounds_of(given: Any, *, has_integers: bool) -> dict[str, Any]:
     return bounds
 
 
-def _listed(result: Any, keys: Sequence[Key] | None, *, has_integers: bool) -> dict[Key, Hashable]:
+def _listed(
+    result: Any, keys: Sequence[Key] | None, *, has_integers: bool, is_atomic: bool | None
+) -> dict[Key, Hashable]:
     """Return the value of each key in the result of a scan. `keys` are those that it asked for, if it named them."""
     entries: list[Any] | None = None  # pairs of a key and a value; None if the result has no known form
     if isinstance(result, Mapping):
@@ -383,12 +402,28 @@ def _listed(result: Any, keys: Sequence[Key] | None, *, has_integers: bool) -> d
         list_forms = "pairs or of names" if keys is None else "pairs or of one value for each key"
         raise HistoryError(
             f"the scan returned {_shown(result)}; record a map from keys to values as its result, "
-            f"or a list of {list_forms}"
+            f"or a list of {list_forms}. {FORM_CAVEAT}"
         )
     listed = {key: value if value is PRESENT else hashable(value) for key, value in entries}
-    if len(listed) < len(entries):
-        raise HistoryError(f"the scan returned {_shown(result)}, which has a key twice; record each key once")
-    return listed
+    if len(listed) == len(entries):
+        return listed
+    # A read of named keys may ask for one key several times.
+    asked = Counter(keys or ())
+    counts = Counter(key for key, _ in entries)
+    repeated = [key for key, count in counts.items() if count > 1]
+    surplus = [key for key in repeated if counts[key] > asked[key]]
+    if not surplus:
+        raise HistoryError(
+            f"the scan asked for the key {_shown(repeated[0])} more than once; record each answer as a read"
+        )
+    if is_atomic and surplus == repeated:
+        return listed | dict.fromkeys(surplus, REPEATED)
+    declaration = "" if is_atomic is not False else ", which --assume atomic-scans reports as invalid"
+    raise HistoryError(
+        f"the scan listed the key {_shown(surplus[0])} more than once, and the store may have returned it so. If the "
+        f"store must list each key once, this is a violation{declaration}. Only if it permits duplicates, as Redis's "
+        "SCAN does, record each key once"
+    )
 
 
 def _are_pairs_of(entries: Iterable[Sequence[Any] | None], keys: Sequence[Key]) -> bool:

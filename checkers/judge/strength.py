@@ -194,7 +194,9 @@ class LateReads:
         if op.f == SCAN and op.type == "ok":
             with suppress(HistoryError):  # a user's model may have scans of its own
                 keys = [key for (_, key), position in self._updated_at.items() if position < invoked_at]
-                scan = parse_scan(invocation, op, has_integers=has_integer_keys(keys, [invocation.value]))
+                scan = parse_scan(
+                    invocation, op, has_integers=has_integer_keys(keys, [invocation.value]), is_atomic=True
+                )
                 return [op.value] if any(map(scan.covers, keys)) else []
         results = []
         for is_read, key, value in (

@@ -25,7 +25,7 @@ from splitbrain.checkers.history import (
     step_name,
 )
 from splitbrain.checkers.history.assumptions import assume_option, option_of
-from splitbrain.checkers.history.calls import calls_of
+from splitbrain.checkers.history.calls import FORM_CAVEAT, calls_of
 from splitbrain.checkers.history.initial_rows import InitialRows, with_rows_written
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, as_scans
 from splitbrain.checkers.history.summaries import own_results
@@ -482,5 +482,5 @@ def _expect_comparable_reads(samples: Sequence[Op], history: History) -> None:
             f"the {reads[0].f} at index {reads[0].index} returned {show(freeze(reads[0].value), 40)}, but written "
             f"values have another form, such as {show(freeze(written[0]), 40)}; record both in the same form, "
             f"{by_option}unwrap it with --convert FILE.py:FUNCTION, or "
-            "write your own model",
+            f"write your own model. {FORM_CAVEAT}",
         )

@@ -27,7 +27,7 @@ from typing import Any
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import READS, SCAN, History, Op, Operation
-from splitbrain.checkers.history.scans import OUTSIDE_BOUNDS
+from splitbrain.checkers.history.scans import OUTSIDE_BOUNDS, REPEATED
 from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
 from splitbrain.checkers.linear import check_linearizable, scans
 from splitbrain.checkers.linear.first_violation import first_violations
@@ -377,6 +377,8 @@ def _classify(
                 name += IN_FINAL_STATE if _follows_load(failing, load_end_ns) else DURING_LOAD
         if failing.result == OUTSIDE_BOUNDS:
             label = OUT_OF_BOUNDS
+        elif failing.result == REPEATED:
+            label = "duplicated"
         anomalies.append(Anomaly(name, key, index, label, undone_delete=delete))
     return sorted(anomalies, key=_rank)
 

@@ -46,6 +46,7 @@ from splitbrain.checkers.history.scans import (
     NON_ATOMIC,
     OUTSIDE_BOUNDS,
     PRESENT,
+    REPEATED,
     Scan,
     has_integer_keys,
     parse_scan,
@@ -151,7 +152,9 @@ class ScanReads:
             keys = sorted(self._own, key=position)
             for start, end in ranges:
                 event = lines[end or start]
-                scan = parse_scan(lines[start], event, has_integers=has_integers)
+                scan = parse_scan(
+                    lines[start], event, has_integers=has_integers, is_atomic=ATOMIC in self.history.ignored
+                )
                 self._expect_no_pattern(scan.prefix.decode(errors="replace"))
                 if event.f == SCAN:
                     self._completed.append(_Completed(start, end or start, scan))
@@ -360,11 +363,15 @@ def in_terms_of_scans(verdict: Verdict, history: History, key: Hashable) -> Verd
             lines.append(f"the delete at index {index} is part of the delete of a range")
         if end is None or events[start].f != SCAN or index not in verdict.proof:
             continue
-        scan = parse_scan(events[start], events[end], has_integers=isinstance(key, int))
-        if not scan.covers(key):  # that scan alone is the proof
+        scan = parse_scan(
+            events[start], events[end], has_integers=isinstance(key, int), is_atomic=ATOMIC in history.ignored
+        )
+        is_repeated = scan.listed.get(key) is REPEATED
+        if is_repeated or not scan.covers(key):  # that scan alone is the proof
+            fault = " more than once" if is_repeated else f", which is outside its bounds: {scan.text}"
             reason = (
                 f"the scan [{index}..{events[end].index}] of process {events[start].process} listed the key "
-                f"{show(key, KEY_CHARS)}, which is outside its bounds: {scan.text}"
+                f"{show(key, KEY_CHARS)}{fault}"
             )
             return replace(
                 verdict, evidence=(reason,), reason=reason, figure=None, proof=(index,), failing_index=index

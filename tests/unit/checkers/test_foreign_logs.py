@@ -269,3 +269,29 @@ def test_an_unsupported_operation_points_to_a_model_of_ones_own(converted):
 def test_a_transaction_with_only_an_unknown_statement_names_it(converted):
     _, output = converted(transaction("a", f="count", result=1), "--model", "serializable")
     assert "is no read, write, delete or scan" in output
+
+
+def scan_of_a(*entries):
+    return [
+        {"process": 0, "f": "write", "key": "a", "value": 1},
+        {"process": 0, "f": "scan", "result": entries},
+    ]
+
+
+@pytest.mark.parametrize("model", ["kv", "serializable"])
+def test_a_key_that_a_scan_repeats_is_named_as_a_possible_bug(converted, model):
+    code, output = converted(scan_of_a(["a", 1], ["a", 1]), "--model", model)
+    assert code == 254
+    assert 'the key "a" more than once' in output
+    assert "this is a violation" in output
+
+
+@pytest.mark.parametrize("entry", [["a", 1], "a"])
+def test_an_atomic_scan_must_not_repeat_a_key(converted, entry):
+    code, output = converted(scan_of_a(entry, entry), "--model", "kv", "--assume", "atomic-scans")
+    assert code == 1
+    assert 'listed the key "a" more than once' in output
+
+
+def test_a_result_of_another_form_may_be_the_bug(converted):
+    assert "may be the bug" in converted(scan_of_a(["a", 1], None), "--model", "kv")[1]
