@@ -266,6 +266,8 @@ def _lack_of_value(member: str, example: str, system: System) -> Obstacle | None
     """Require an attribute that is empty or false by default."""
     if getattr(system, member):
         return None
+    if getattr(system, member) is False and sets_attribute(system, member):
+        return _lack_of_guarantee(member, system)
     return lack(f"the adapter sets no `{member}`", f"{member} = {example}")
 
 
@@ -290,7 +292,7 @@ def _survival_advice(fault: str, reason: str, system: System) -> Obstacle:
 
 
 def _lack_of_guarantee(member: str, system: System) -> Obstacle | None:
-    """Require an attribute that is true by default. The user has turned it off on purpose, so there is no advice."""
+    """Require an attribute that is false only if the user has turned it off on purpose, so there is no advice."""
     if getattr(system, member):
         return None
     return lack(f"the adapter sets {member} = False")
@@ -300,6 +302,8 @@ def _lack_of_snapshots(system: System) -> Obstacle | None:
     """Require that a scan sees all keys at one instant."""
     if system.atomic_scans:
         return None
+    if sets_attribute(system, "atomic_scans") and system.atomic_scans is False:
+        return _lack_of_guarantee("atomic_scans", system)
     return lack("the adapter does not say that `scan` returns a snapshot", "atomic_scans = True")
 
 
@@ -425,6 +429,8 @@ def _lack_of_member_methods(fault: str, methods: tuple[str, ...], system: System
     reason = f"the adapter has no {' and no '.join(signatures)}"
     if no_leader is not None:  # the requests go to the leader, so the methods alone would not help
         return lack(reason)
+    if fault == "membership":
+        return lack(reason, *lines, condition="if the system can change its members")
     return lack(reason, *lines)
 
 

@@ -153,3 +153,13 @@ def test_each_member_in_the_manual_is_in_the_python_reference():
     documented = set(re.findall(r"`(\w+): |^\w+\.(\w+)\(", "".join(parts), re.MULTILINE))
     assert {"voters", "is_settled", "delete"} <= members
     assert members - {name for pair in documented for name in pair} == set()
+
+
+@pytest.mark.parametrize(
+    ("name", "member"), [("payloads", "takes_payloads"), ("atomic_scans", "atomic_scans")]
+)
+def test_an_explicit_no_gets_no_advice(name, member):
+    silent = type("Db", (System,), {})
+    explicit = type("Db", (System,), {member: False})
+    assert capability(silent(), name).obstacle.lines == (f"{member} = True",)
+    assert capability(explicit(), name).obstacle.lines == ()
