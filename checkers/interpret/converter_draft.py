@@ -84,7 +84,7 @@ def draft_for(message: str, data: bytes, name: str) -> str:
     member = _member_with_records(records)
     if member is not None:
         records = records[0][member][:_RECORDS_MAX]
-    rows = [dict(_cells(record)) for record in records]
+    rows = _rows_of(records)
     paths = list(dict.fromkeys(path for row in rows for path in row))
     if len(rows) < 2 or not paths or len(paths) > _COLUMNS_MAX:
         return ""
@@ -100,6 +100,9 @@ def draft_for(message: str, data: bytes, name: str) -> str:
         helpers = ["import json\n", _DECIDE, _CELL_OF_LINE]
     else:
         helpers = [_DECIDE, _CELL_OF_RECORD]
+    if draft.lacks_times():
+        helpers.insert(0, "import itertools")
+        helpers.append("steps = itertools.count(1)\n")
     if member is None:
         lines = list(draft.lines("convert"))
     else:
@@ -154,6 +157,15 @@ def _words(line: str) -> dict[str, str]:
     return words
 
 
+def _rows_of(records: Sequence[Mapping[Any, Any]]) -> list[_Row]:
+    """Return the cells of each record. A null counts only in a column of nulls, which may hold what reads returned."""
+    rows = [dict(_cells(record)) for record in records]
+    filled = {path for row in rows for path, cell in row.items() if cell is not None}
+    return [
+        {path: cell for path, cell in row.items() if cell is not None or path not in filled} for row in rows
+    ]
+
+
 def _cells(record: Mapping[Any, Any]) -> Iterator[tuple[_Path, Any]]:
     """Yield the cells that are not empty. Those inside a request or a response get a path of two names."""
     for name, value in record.items():
@@ -162,9 +174,9 @@ def _cells(record: Mapping[Any, Any]) -> Iterator[tuple[_Path, Any]]:
         is_group = field_of(name) in (*REQUESTS, *RESPONSES) and field_of(name) != "result"
         if is_group and isinstance(value, Mapping):
             for inner_name, inner in value.items():
-                if isinstance(inner_name, str) and inner not in (None, ""):
+                if isinstance(inner_name, str) and inner != "":
                     yield (name, inner_name), inner
-        elif value not in (None, ""):
+        elif value != "":
             yield (name,), value
 
 
@@ -201,6 +213,8 @@ class _Draft:
             end = end_of(field_of(path[-1]))
             if end is not None:
                 (calls if end.is_call else returns).append(path)
+        # Most records have a time. A "start" that only few have may be the bound of a range.
+        calls = [path for path in calls if 2 * sum(path in row for row in rows) >= len(rows)]
         self._has_both_times = len(calls) == len(returns) == 1
         # A column "call" may hold the names of the operations.
         self._start = calls[0] if len(calls) == 1 and calls[0] != self._name else None
@@ -237,6 +251,10 @@ class _Draft:
     def names_operations(self) -> bool:
         """Whether a column holds the names of the operations."""
         return self._name is not None
+
+    def lacks_times(self) -> bool:
+        """Whether the records are whole operations, and no column is known to hold their times."""
+        return self._type is None and self._time is None and self._start is None
 
     def has_known_layout(self) -> bool:
         """Whether the readers know the fields with the name of an operation, and with its type or its times."""
@@ -284,6 +302,8 @@ class _Draft:
         else:
             # A single time may be the start or the end, so it is only proposed.
             proposal = f"; perhaps {self._moment(self._time)}" if self._time else ""
+            if self.lacks_times():
+                proposal = "; write next(steps) if each operation ended before the next record began"
             yield f'        "start": {self._moment(self._start, f"the time of the call{proposal}")},'
             yield f'        "end": {self._moment(self._end, f"the time of the return{proposal}")},'
             yield '        "type": "ok",  # or "fail" if it had no effect, or "info" if that is unknown'
@@ -323,6 +343,10 @@ class _Draft:
             if argument is not None or needs_argument:
                 fields["value"] = _cell(argument, "its argument")
                 used.add(argument)
+            if not _is_known(f) and self._type is None:  # it may be a read
+                answer = _first_named([path for path in filled if path not in used], ANSWERS)
+                fields["result"] = _cell(answer, "what it returned, or None")
+                used.add(answer)
 
         literal = json.dumps(name) if isinstance(name, str) else str(name)
         yield f"    if name == {literal}:  # such as {_example(rows)}"
@@ -338,9 +362,13 @@ class _Draft:
         if verb in (INSERT, UPDATE) and self._has_statements:  # it says more than "write"
             return json.dumps(verb)
         f = usual_name(name)
-        if f in STATEMENTS or f in CONTROLS or f in OPERATIONS or f in SPELLINGS:
+        if _is_known(f):
             return json.dumps(f)
         return _cell(None, "read, write, delete, cas, scan or another name")
+
+
+def _is_known(f: str) -> bool:
+    return f in STATEMENTS or f in CONTROLS or f in OPERATIONS or f in SPELLINGS
 
 
 def _first_named(paths: Sequence[_Path], names: Collection[str]) -> _Path | None:

@@ -140,7 +140,7 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
     if kind is None or f is None:
         missing = "type" if kind is None else "f"
         error_type = NoHistoryError if place == 0 else HistoryError  # results of Jepsen are maps, too
-        raise error_type(f"{where} has no :{missing}: each operation needs :process, :type and :f")
+        raise error_type(f"{where} has no field `{missing}`: each operation needs `process`, `type` and `f`")
     if kind not in TYPES:
         kind = kind.lower()
     if kind not in TYPES:

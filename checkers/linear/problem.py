@@ -249,6 +249,28 @@ def _register_step(state: Hashable, code: RegisterCode) -> Hashable:
 _REJECTED = Inconsistent("see the model")  # the search needs no reason; explanations ask the model for it
 
 
+_UNSUPPORTED = "does not support the operation"
+#: How many unsupported operations a message names, and how many are easier to rename than to convert.
+_NAMED_MAX, _RENAMED_MAX = 12, 2
+
+
+def _remedy_for_unsupported(history: History, model: Model) -> str:
+    """Return the advice for all operations whose names the model does not know."""
+    unsupported = [one.f for one in history.operations if _UNSUPPORTED in (misfit(model, one) or "")]
+    names = list(dict.fromkeys(unsupported))[:_NAMED_MAX]
+    if history.format == "memory":
+        way = "in the converter or the recording code"
+    else:
+        way = "with --field f=FIELD:" + ",".join(f"{name}=NAME" for name in names)
+        if len(names) > _RENAMED_MAX:
+            way += ", or with --convert FILE.py:FUNCTION"
+    remedy = f"choose another model, or give it one of those names {way}"
+    if len(names) > 1:
+        others = ", ".join(map(repr, names[1:]))
+        remedy = f"nor does it support {others}. Choose another model, or give each one of those names {way}"
+    return f"{remedy}. If no built-in model has all the operations, write your own (docs/own-model.md)"
+
+
 def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]:
     """Group the operations that the model constrains by object, in the order of first calls.
 
@@ -265,12 +287,8 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
         misfit_reason = misfit(model, operation) if has_misfits else None
         if misfit_reason is not None:
             remedy = "choose another model"
-            if "does not support the operation" in misfit_reason:
-                way = f"with --field f=FIELD:{operation.f}=NAME"
-                if history.format == "memory":
-                    way = "in the converter or the recording code"
-                remedy += f", or give it one of those names {way}"
-                remedy += ". If no built-in model has all the operations, write your own (docs/own-model.md)"
+            if _UNSUPPORTED in misfit_reason:
+                remedy = _remedy_for_unsupported(history, model)
             elif operation.f == "cas" and not isinstance(operation.argument, tuple):
                 remedy = (
                     "name the field with the expected value as in --field old=FIELD, build the pair with "

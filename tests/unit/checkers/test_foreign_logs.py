@@ -295,3 +295,41 @@ def test_an_atomic_scan_must_not_repeat_a_key(converted, entry):
 
 def test_a_result_of_another_form_may_be_the_bug(converted):
     assert "may be the bug" in converted(scan_of_a(["a", 1], None), "--model", "kv")[1]
+
+
+@pytest.mark.parametrize(("names", "has_draft"), [(["fly", "swim"], False), (["fly", "swim", "dig"], True)])
+def test_all_unsupported_operations_are_named_at_once(run, names, has_draft):
+    rows = "".join(f"a,{2 * at},{2 * at + 1},{name},1\n" for at, name in enumerate(["add", *names]))
+    _, output = run("a.csv", "thread,start_ms,end_ms,op,value\n" + rows, "--model", "counter")
+    assert "f=FIELD:fly=NAME,swim=NAME" in output
+    assert ("def convert" in output) == has_draft
+
+
+UNTIMED = [
+    {"session": 1, "op": "put", "key": "a", "value": 1},
+    {"session": 1, "op": "lookup", "key": "a", "result": None},
+]
+
+
+def lines_of(records):
+    return "".join(json.dumps(record) + "\n" for record in records)
+
+
+def test_the_draft_for_a_log_without_times_counts_and_keeps_a_null_result(run, tmp_path):
+    _, output = run("a.jsonl", lines_of(UNTIMED))
+    source = "".join(re.findall(r"(?m)^  \| (.*\n)", output))
+    source = re.sub(r"decide\('the time.*(next\(steps\)).*'\)", r"\1", source)
+    source = re.sub(r"decide\('read, write.*?'\)", '"read"', source)
+    source = re.sub(r"decide\('its argument.*?'\)", "None", source)
+    (tmp_path / "layout.py").write_text(source)
+    assert run("a.jsonl", lines_of(UNTIMED), "--convert", f"{tmp_path}/layout.py:convert")[0] == 1
+
+
+def test_a_draft_does_not_take_the_bounds_of_a_range_for_times(run):
+    scan = {"session": 1, "op": "range", "start": "a", "end": "b", "result": {"a": 1}}
+    assert 'what "start" means' in run("a.jsonl", lines_of([*UNTIMED, scan]))[1]
+
+
+def test_plain_json_is_not_described_with_keywords(run):
+    _, output = run("a.json", json.dumps([{"conn": 1, "stmt": "BEGIN"}] * 2, indent=1))
+    assert "has no field `type`" in output

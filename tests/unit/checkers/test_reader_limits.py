@@ -173,7 +173,7 @@ def test_no_damage_to_an_archive_gives_another_history_or_a_traceback(tmp_path):
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (b"[[0 :invoke :cas 2] 2]", "has no :f"),
+        (b"[[0 :invoke :cas 2] 2]", "has no field `f`"),
         (b"{:process 0 :type :invoke :f :read :time 1e999999999999}" * 2, "has the time .* too large"),
         (
             b"\n{:process " + b"9" * 4_301 + b" :type :invoke :f :read}",

@@ -242,7 +242,7 @@ def test_edn_as_knossos_stores_it():
         ("[{:process 0", r"line 1, column 2: '\{' is never closed"),
         ("[{:process 0 :type ]", r"closed by '\]'"),
         ("[{:process 0, :type}]", "a map has a key without a value"),
-        ("[{:process 0 :f :read}]", "line 1 has no :type"),
+        ("[{:process 0 :f :read}]", "line 1 has no field `type`"),
         ("[{:process 0 :f :read :type :done}]", "line 1 has the type 'done'"),
         ("[{:process 0 :f :read :type :ok} 5]", "line 1, column 34 is '5'"),
         ("{:process 0 :f :read :type :ok}\n]", "line 2, column 1"),
