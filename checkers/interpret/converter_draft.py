@@ -167,17 +167,17 @@ def _rows_of(records: Sequence[Mapping[Any, Any]]) -> list[_Row]:
 
 
 def _cells(record: Mapping[Any, Any]) -> Iterator[tuple[_Path, Any]]:
-    """Yield the cells that are not empty. Those inside a request or a response get a path of two names."""
+    """Yield the cells, with None for an empty one. Those inside a request or a response get a path of two names."""
     for name, value in record.items():
         if not isinstance(name, str):
             continue
         is_group = field_of(name) in (*REQUESTS, *RESPONSES) and field_of(name) != "result"
         if is_group and isinstance(value, Mapping):
             for inner_name, inner in value.items():
-                if isinstance(inner_name, str) and inner != "":
-                    yield (name, inner_name), inner
-        elif value != "":
-            yield (name,), value
+                if isinstance(inner_name, str):
+                    yield (name, inner_name), None if inner == "" else inner
+        else:
+            yield (name,), None if value == "" else value
 
 
 def _cell(path: _Path | None, question: str = "") -> str:

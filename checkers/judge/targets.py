@@ -179,6 +179,7 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     verdict = _by_model(plain, model, request)
     if verdict.valid == "invalid" and is_built_in:
         _expect_comparable_reads(plain.samples, plain)
+        _expect_keys_on_reads(plain, verdict)
 
     # Find the arguments and results that the model has not looked at.
     trials: tuple[Trial, ...] = ()
@@ -454,6 +455,25 @@ def _steps_as_events(history: History) -> list[Op]:
             if f is not None:
                 events.append(structs.replace(op, f=f, value=step[-1]))
     return events
+
+
+def _expect_keys_on_reads(history: History, verdict: Verdict) -> None:
+    """Reject a violation that rests on reads without a key, if all other operations have one.
+
+    Such a read would be taken for that of a further key, which nothing writes. It is more likely a count or a query.
+
+    Raises:
+        AmbiguousHistoryError: those reads are the only violation.
+    """
+    if verdict.keys < 2 or verdict.failing_keys != ("null",):
+        return
+    keyless = [call for call in calls_of(history) if call.key is None]
+    if keyless and all(call.f in READS for call in keyless):
+        raise refusal(
+            history,
+            f"the {keyless[0].f} at index {keyless[0].invoke.index} has no key, but the writes have keys; give it its "
+            "key, or record it as a scan with the keys that it found. A count or a sum cannot be checked",
+        )
 
 
 def _expect_comparable_reads(samples: Sequence[Op], history: History) -> None:

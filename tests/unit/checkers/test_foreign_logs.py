@@ -333,3 +333,21 @@ def test_a_draft_does_not_take_the_bounds_of_a_range_for_times(run):
 def test_plain_json_is_not_described_with_keywords(run):
     _, output = run("a.json", json.dumps([{"conn": 1, "stmt": "BEGIN"}] * 2, indent=1))
     assert "has no field `type`" in output
+
+
+@pytest.mark.parametrize(("seen", "code"), [(1, 254), (7, 1)])
+def test_a_read_without_a_key_among_keyed_writes_is_not_blamed(converted, seen, code):
+    operations = [
+        {"process": 0, "f": "write", "key": "a", "value": 1},
+        {"process": 0, "f": "read", "key": "a", "result": seen},
+        {"process": 0, "f": "read", "result": 15},
+    ]
+    actual, output = converted(operations, "--model", "kv")
+    assert actual == code
+    assert ("has no key" in output) == (code == 254)
+
+
+def test_a_draft_has_a_column_that_is_always_empty(run):
+    code, output = run("log.csv", "date,verb,path,body,response\nMon,PUT,/a,1,\nTue,GET,/a,,\n")
+    assert code == 254
+    assert '"response"' in output.partition("A converter for this file")[2]
