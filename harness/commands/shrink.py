@@ -79,11 +79,12 @@ def main(args: argparse.Namespace) -> int:
             "`splitbrain replay` shows where the repetition diverges"
         )
     if not reduction.search.cases:  # no candidate reproduced the failure
-        cause = "the search was interrupted" if reduction.is_interrupted else "timing varies on real nodes"
-        display.print(
-            f"the failure did not recur in {counted(reduction.search.attempts, 'run')}: {cause}. Raise "
-            f"--tries and --budget, or read the original evidence in {run_dir / files.REPORT}"
-        )
+        runs = counted(reduction.search.attempts, "run")
+        if reduction.is_interrupted:
+            outcome = f"the search was interrupted after {runs}, none of which failed. Let it finish"
+        else:
+            outcome = f"the failure did not recur in {runs}: timing varies on real nodes. Raise --tries and --budget"
+        display.print(f"{outcome}, or read the original evidence in {run_dir / files.REPORT}")
         return EXIT_CODES["unknown"]
     with contextlib.ExitStack() as stack:
         if (execution := reduction.execution) is not None:

@@ -62,7 +62,8 @@ def check(plan: Plan, system: Driver) -> None:
     count = len(service.roles) if config.cluster_kind.is_external else system.node_count
     if count not in (0, len(plan.nodes)):  # 0 means that any number works
         raise ConfigError(
-            f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}",
+            f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}, "
+            f"or in a TOML file set nodes = {count}",
             setting="nodes",
         )
     if not (0 < service.client_port < 1 << 16 or config.cluster_kind.is_external):  # there --node has ports

@@ -253,6 +253,12 @@ def test_an_outage_without_a_limit_is_stated_with_the_reason(injected, settings,
     assert reason in found.no_bound
 
 
+@pytest.mark.parametrize(("fault_s", "is_named"), [(26, True), (36, False)])
+def test_an_outage_names_a_first_fault_that_began_during_it(fault_s, is_named):
+    found = longest_outage(outage, (fault_s, fault_s + 1, KILL))
+    assert bool(found.fault) == is_named
+
+
 def test_an_outage_within_its_limit_names_it():
     found = longest_outage(outage, adapter="Patient")
     assert (found.bound_s, found.no_bound) == (20, "")

@@ -15,6 +15,7 @@ from splitbrain.harness.subjects.base import Result, result_of
 from splitbrain.harness.subjects.circumstances import with_circumstances
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.completion import check_harness
+from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.failures import failures_of
 from splitbrain.harness.verdict.linearizable import check_model
 from splitbrain.harness.verdict.workload import check_with
@@ -119,3 +120,10 @@ def test_many_crashes_of_one_kind_hide_no_other():
 def test_only_evidence_of_a_renaming_carries_an_acceptance_over(old, release, is_same):
     failure = FailureRecord(suite="db", signature=old, since="", found_by=release)
     assert is_renamed(failure, Result(0, "invalid", "harness: crash: table full (db)")) == is_same
+
+
+@pytest.mark.parametrize(("check", "is_broken"), [("recovery", False), ("linearizable", True)])
+def test_an_accepted_outage_explains_the_errors_of_a_kind_of_request(check, is_broken):
+    figures = Exercise(isolated_errors={"add": {"SERVFAIL": 30}})
+    result = Result(0, "invalid", broken=(check,), exercise=figures)
+    assert bool(result.excused().exercise.broken_requests()) == is_broken
