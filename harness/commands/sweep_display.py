@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.tally import Group, Tally
 from splitbrain.harness.commands.console import Console
@@ -226,7 +226,7 @@ def _evidence(run_dir: Path, signature: Signature, *, has_timeline: bool) -> lis
     # If operations prove the failure, the table shows them. Otherwise its check has each node's error, and the remedy.
     causes = [failure.reason]
     if not failure.operations and (messages := results.details.get(failure.check, {}).get("lines")):
-        causes = first_and_last("\n".join(messages).split("\n"))
+        causes = first_and_last([line for message in messages for line in one_message(message).split("\n")])
     lines = [truncate(one_line(f"    {cause}"), LINE_CHARS) for cause in causes]
     if has_timeline and not (table := excerpt.read(run_dir, failure, TIMELINE_ROWS)).is_trivial:
         lines += [truncate(one_line(line)) for line in table.lines()]

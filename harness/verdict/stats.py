@@ -12,7 +12,6 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.workloads.stats import client_errors, counts, explain_no_success, never_succeeded
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
-from splitbrain.harness.verdict.availability import lasting_fault_note
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.findings import NoSuccess
 from splitbrain.harness.verdict.refusals import refusal_check
@@ -28,7 +27,8 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
 
 
 def stats_of(run: FinishedRun) -> Check:
-    # That module loads all workloads, which a scenario does not need.
+    # These modules load all workloads, which a scenario does not need.
+    from splitbrain.harness.verdict.availability import lasting_fault_note  # noqa: PLC0415
     from splitbrain.harness.verdict.request_gaps import required_operations  # noqa: PLC0415
 
     required = required_operations(run.ops, run.config)  # without the kinds that need not succeed
