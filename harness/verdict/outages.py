@@ -32,9 +32,10 @@ from splitbrain.harness.record.stall import Outage, Stall
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.availability import LONG_NS, is_read
 from splitbrain.harness.verdict.effect import Span
-from splitbrain.harness.verdict.healthy_majority import Doubt, extent_of
+from splitbrain.harness.verdict.healthy_majority import Doubt
 from splitbrain.harness.verdict.stalls import FAILURES_MIN, PAUSE_SHARE, Stalls, kind_of
 
+START_SHARE = 0.1  # of an outage; a fault that begins within it may count as its cause
 #: A limit counts as applied if no more than this share of the outage was beyond it, such as the moment of a fault.
 UNJUDGED_SHARE_MAX = 0.1
 COMMON_SHARE_MAX = 0.8  # of a key's outage; if all keys shared more of it, it is theirs
@@ -166,13 +167,11 @@ class Outages:
         )
 
     def _fault_of(self, from_ns: int, to_ns: int) -> str:
-        """Describe the last fault before an outage, or else the first one during it; "" if there is neither."""
+        """Describe the last fault before an outage, or else one near its start; "" if there is neither."""
         # The first request that fails may have begun just before its fault.
-        at_ns = from_ns + 10**6 * self._config.attempt_timeout_ms
-        # Under a thin load, a follower's refusal long before the first fault may be that request.
-        starts_ns = [extent_of(fault).start_ns for fault in self._record.faults if fault.impact is not None]
-        at_ns = max(at_ns, min(starts_ns, default=0))
-        return self._search.fault_before(min(at_ns, to_ns))
+        fault = self._search.fault_before(min(to_ns, from_ns + 10**6 * self._config.attempt_timeout_ms))
+        # Under a thin load, that request may even be one that a follower refused some time before the first fault.
+        return fault or self._search.fault_before(from_ns + round(START_SHARE * (to_ns - from_ns)))
 
     def _with_bound(self, wait: _Wait) -> Outage:
         """Return the outage with the limit that applied to it, or with the main reason why none did."""

@@ -253,9 +253,9 @@ def test_an_outage_without_a_limit_is_stated_with_the_reason(injected, settings,
     assert reason in found.no_bound
 
 
-@pytest.mark.parametrize(("fault_s", "is_named"), [(26, True), (36, False)])
-def test_an_outage_names_a_first_fault_that_began_during_it(fault_s, is_named):
-    found = longest_outage(outage, (fault_s, fault_s + 1, KILL))
+@pytest.mark.parametrize(("fault_s", "is_named"), [(8, True), (20, False)])
+def test_an_outage_names_a_first_fault_near_its_start(fault_s, is_named):
+    found = longest_outage(lambda at_s, *_: at_s > 5, (fault_s, fault_s + 1, KILL))
     assert bool(found.fault) == is_named
 
 
