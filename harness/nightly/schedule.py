@@ -91,7 +91,9 @@ def _seeds(suite: Suite, root_seed: int, runs_max: int | None, backlog: Backlog)
         kinds = {kind.name: kind for kind in task_of(suite, is_long=False).prepared.kinds() if kind.share}
         full = kinds.get(FULL_RUNS.name)
         is_application = profile_of(suite.config).name == APPLICATION.name
-        if full and is_application:
+        # With so few `runs`, a night would have only full runs, and one that is short may lack a required fault.
+        has_room_for_others = runs_max is None or runs_max > FIRST_FULL_RUNS
+        if full and is_application and has_room_for_others:
             yield from (full.seed_near(seed) for seed in itertools.islice(drawn, FIRST_FULL_RUNS))
         for name in backlog.missed_kinds(suite.name, kinds, root_seed):
             yield kinds[name].seed_near(next(drawn))
