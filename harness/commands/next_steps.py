@@ -43,7 +43,7 @@ BUDGET = ("--budget", "5m")
 
 @dataclass(frozen=True)
 class Origin:
-    """What a command has tested. From this comes the command of each sweep that it proposes.
+    """The settings that a command has tested, from which the command of each proposed sweep is derived.
 
     Attributes:
         given: the names of the settings that the user gave, as flags or in `file`.
@@ -124,7 +124,7 @@ class Origin:
 
 
 class _Change(NamedTuple):
-    """What the gaps of one step have in common. Their lines for the adapter may differ."""
+    """The change that all gaps of one step need. Their lines for the adapter may differ."""
 
     gives: tuple[str, ...]
     omits: tuple[str, ...]
