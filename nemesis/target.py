@@ -105,6 +105,11 @@ class DiskRule:
     sync_path: str = ""
     short_writes: bool = False
 
+    @property
+    def is_only_slow(self) -> bool:
+        """Whether it delays syncs, and does nothing else."""
+        return self.sync_delay_ms > 0 and self == DiskRule(sync_delay_ms=self.sync_delay_ms)
+
 
 HEALTHY_DISK = DiskRule()
 # Keys of the counters of fault effects that `ProbeTarget.probe_troubles` returns. Not every cluster counts all of them.

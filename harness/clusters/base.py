@@ -20,7 +20,7 @@ from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.node_exits import NodeExit
-from splitbrain.nemesis.target import Target
+from splitbrain.nemesis.target import Link, Target
 
 T = TypeVar("T")
 
@@ -115,8 +115,9 @@ class OptionalFeatures(Protocol):
         """After the faults are healed, wait until the nodes respond and one leads, or until their timeout."""
         return None
 
-    async def is_in_step(self) -> bool:
-        """Under load, return whether a node leads, and all voters respond and keep up with it."""
+    async def is_in_step(self, blocked: Collection[Link] = ()) -> bool:
+        """Under load, return whether a node leads, and all voters keep up whose links to it are not `blocked`."""
+        del blocked
         return True
 
     async def has_peer_traffic(self, node: str) -> bool | None:

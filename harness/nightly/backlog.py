@@ -1,4 +1,4 @@
-"""Reads from the JSON of earlier nights the runs that they have left out, which come first now, and their stalls."""
+"""Reads from the JSON of earlier nights the checks that they left out, where their seeds stopped, and their stalls."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain.harness.record.stall import Stall
 
-NIGHTS_READ = 40  # more than a suite has kinds of run, so that even one run a night reaches them all
+NIGHTS_READ = 40  # more than a suite has basic checks, so that even one a night reaches them all
 TREND_NIGHTS = 7
 _COMPLETED = ("passed", "failed", "not reached")
 
@@ -23,7 +23,6 @@ class _Check(msgspec.Struct):
 
 
 class _Exercise(msgspec.Struct):
-    kinds: dict[str, int] = {}
     longest_stall: Stall | None = None
 
 
@@ -31,6 +30,7 @@ class _Suite(msgspec.Struct):
     name: str
     basic_checks: list[_Check] = []
     exercised: _Exercise = msgspec.field(default_factory=_Exercise)
+    next_place: int | None = None
 
 
 class _Night(msgspec.Struct):
@@ -71,14 +71,16 @@ class Backlog:
         stalls = (record.exercised.longest_stall for record in _records_of(suite, self._nights))
         return [stall.seconds if stall else 0.0 for stall in stalls][-TREND_NIGHTS:]
 
-    def missed_kinds(self, suite: str, names: Iterable[str], seed: int) -> list[str]:
-        """Return the kinds of run that the last night did not reach, in that order.
+    def next_place(self, suite: str, seed: int) -> int | None:
+        """Return the `SuiteCampaign.next_place` of the latest night that has one.
 
         A repeated root seed must give the same runs, so only the nights before its first use count.
         """
         earlier = itertools.takewhile(lambda night: night.seed != seed, self._nights)
-        ran = [record.exercised.kinds for record in _records_of(suite, earlier)]
-        return [name for name in _longest_waiting_first(names, ran) if ran and name not in ran[-1]]
+        places = [
+            record.next_place for record in _records_of(suite, earlier) if record.next_place is not None
+        ]
+        return places[-1] if places else None
 
 
 def _records_of(suite: str, nights: Iterable[_Night]) -> list[_Suite]:

@@ -269,6 +269,8 @@ class SuiteCampaign:
         cut_short: how many runs an accepted failure kept from testing all of their plan.
         new_checks: the basic checks that no earlier night has completed.
         earlier_stalls_s: the longest stall of each of the latest nights.
+        next_place: where the next night goes on in the cycle of seeds (`harness.plan.run_kinds`); None if simulated.
+        dealt_seeds: the seeds that were taken from that cycle in order, and have no result yet.
     """
 
     def __init__(self, suite: Suite) -> None:
@@ -282,6 +284,8 @@ class SuiteCampaign:
         self.cut_short = 0
         self.new_checks: list[str] = []
         self.earlier_stalls_s: list[float] = []
+        self.next_place: int | None = None
+        self.dealt_seeds: set[int] = set()
 
     @property
     def missing_checks(self) -> list[str]:
@@ -293,6 +297,10 @@ class SuiteCampaign:
         self.cut_short += is_accepted and result.is_cut_short
         self.tally.add(result.excused() if is_accepted else result)
         self.tally.give_up_if_futile()
+        is_counted = result.is_failure or not result.is_unreached
+        if is_counted and self.next_place is not None and result.seed in self.dealt_seeds:
+            self.dealt_seeds.remove(result.seed)
+            self.next_place += 1
 
     def left_out(self) -> Iterator[str]:
         """Describe what a pass of the suite does not cover."""

@@ -578,6 +578,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "unclear": campaign.unclear,
                 "without_evidence": campaign.without_evidence,
                 "missing_basic_checks": campaign.missing_checks,
+                "next_place": campaign.next_place,
                 "left_out": list(campaign.left_out()),
             }
             for campaign in night.campaigns

@@ -20,6 +20,7 @@ from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.plan import timing_of
 from splitbrain.harness.plan.model import profile_of
+from splitbrain.harness.plan.run_kinds import RunKind
 from splitbrain.harness.plan.run_table import FULL_RUNS
 from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
@@ -48,7 +49,7 @@ def fresh_seeds(
     A suite gets at most `runs_max`. It cannot pass without a seed, so it gets its first even after `until_s`, and even
     while a basic check is missing.
     """
-    seeds = {campaign: _seeds(campaign.suite, seed, runs_max, backlog) for campaign in campaigns}
+    seeds = {campaign: _seeds(campaign, seed, runs_max, backlog) for campaign in campaigns}
     runs_started: Counter[str] = Counter()
 
     def needs_run(campaign: SuiteCampaign) -> bool:
@@ -83,24 +84,38 @@ def fresh_seeds(
         yield campaign, task
 
 
-def _seeds(suite: Suite, root_seed: int, runs_max: int | None, backlog: Backlog) -> Iterator[int]:
-    """Yield a suite's seeds, beginning with the kinds of run that the last night did not reach."""
+def _seeds(campaign: SuiteCampaign, root_seed: int, runs_max: int | None, backlog: Backlog) -> Iterator[int]:
+    """Yield a suite's seeds. On unmodified servers, they go on in the order of a sweep where the last night stopped."""
+    suite = campaign.suite
     stream = Streams(root_seed).stream(suite.stream_name)
     drawn = (int(stream.random() * SEED_MAX) for _ in itertools.count())
-    if not suite.config.cluster_kind.is_simulated:
-        kinds = {kind.name: kind for kind in task_of(suite, is_long=False).prepared.kinds() if kind.share}
-        full = kinds.get(FULL_RUNS.name)
-        is_application = profile_of(suite.config).name == APPLICATION.name
+    if suite.config.cluster_kind.is_simulated:
+        yield from drawn
+    kinds = {kind.name: kind for kind in task_of(suite, is_long=False).prepared.kinds() if kind.share}
+    if full := kinds.get(FULL_RUNS.name):
+        yield from _opening_seeds(suite, full, drawn, runs_max)
+    cycle = max(kind.cycle for kind in kinds.values())
+    shard_offset = suite.part * cycle // suite.parts
+    first = next(drawn)
+    start = backlog.next_place(suite.name, root_seed)
+    if start is None:  # without the records of earlier nights, each must begin somewhere else
+        start = first - shard_offset
+    campaign.next_place = start % cycle
+    for place, random_seed in enumerate(itertools.chain([first], drawn), start + shard_offset):
+        seed = random_seed - random_seed % cycle + place % cycle
+        campaign.dealt_seeds.add(seed)
+        yield seed
+
+
+def _opening_seeds(suite: Suite, full: RunKind, drawn: Iterator[int], runs_max: int | None) -> Iterator[int]:
+    """Yield the first seeds of a suite that has both full and short runs."""
+    if profile_of(suite.config).name == APPLICATION.name:
         # With so few `runs`, a night would have only full runs, and one that is short may lack a required fault.
-        has_room_for_others = runs_max is None or runs_max > FIRST_FULL_RUNS
-        if full and is_application and has_room_for_others:
+        if runs_max is None or runs_max > FIRST_FULL_RUNS:
             yield from (full.seed_near(seed) for seed in itertools.islice(drawn, FIRST_FULL_RUNS))
-        for name in backlog.missed_kinds(suite.name, kinds, root_seed):
-            yield kinds[name].seed_near(next(drawn))
-        if full and not is_application and runs_max is None:
-            # A short run follows each full one.
-            yield from (seed + full.has(seed) for seed in itertools.islice(drawn, FIRST_SHORT_RUNS))
-    yield from drawn
+    elif runs_max is None:
+        # A short run follows each full one.
+        yield from (seed + full.has(seed) for seed in itertools.islice(drawn, FIRST_SHORT_RUNS))
 
 
 def basic_checks(

@@ -59,7 +59,7 @@ from splitbrain.nemesis.target import MemberTraits
 
 PLAN_VERSION = 1
 #: Raise it for a change of what runs send or when, so that stored plans still replay byte for byte.
-REVISION = 3
+REVISION = 4
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
 LIVENESS_OVERLAP_MS = 5_000.0  # with liveness, faults are drawn this far past the time limit
 BEYOND_S_MAX = 60.0  # how far past the time limit an operation or fault may be planned
@@ -148,6 +148,11 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     def waits_for_late_majorities(self) -> bool:
         """Whether the last attempt of a bare majority goes on, in case the system is waiting for the other nodes."""
         return self.revision >= 3
+
+    @property
+    def goes_on_without_cut_off_nodes(self) -> bool:
+        """Whether an episode begins although a lasting partition keeps a voter from catching up."""
+        return self.revision >= 4
 
 
 class _StoredSettings(msgspec.Struct):

@@ -6,7 +6,7 @@ is a numeric option that says after how much work something happens, such as a s
 With `option_values = {"snapshot_entries": [10_000, 10, 40]}`:
 
     function            gives
-    propose             each of the three values to one of every three runs
+    places, propose     each of the three values to one of every three runs, as `harness.plan.pairs` deals them
     low_thresholds      10, for a run that needs snapshots; with `steps=1`, 40
     propose_for_nodes   one of the three to a single node, if the option is among the `per_node_options`
 
@@ -15,8 +15,7 @@ Only listed values are drawn. The numbers may be an enumeration, so one that lie
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.config import Config
@@ -25,7 +24,7 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan.model import node_names
 from splitbrain.harness.systems.options import ON_NODE
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.nemesis.draws import chance, deck, pick
+from splitbrain.nemesis.draws import chance, pick
 
 #: The probability that a node draws its own value of an option.
 OWN_VALUE_PROBABILITY = 0.2
@@ -66,19 +65,24 @@ def _ascending_thresholds(values: Sequence[Any]) -> list[float]:
     return sorted(thresholds)
 
 
-def propose(choices: Choices, turn: int) -> None:
-    """Propose a value for each option; `choices` takes it unless the option has one already. `turn` counts runs from 0.
+def places(config: Config, *, has_low_thresholds: bool) -> dict[str, tuple[int, ...]]:
+    """Return each option that a run may vary, with the first place in its list of each listed value.
 
-    The values are dealt like cards: an option with three values takes each of them in turns 0 to 2, and again, in
-    another order, in turns 3 to 5.
+    Those of [10_000, 10, 10] are (0, 1, 1). Unlike the values, they can always be hashed.
     """
-    drawn = {}
-    for name, values in system_of(choices.config).option_values.items():
-        round_number, place = divmod(turn, len(values))
-        # The same seed and name give the same random numbers, so all turns of a round see one order.
-        rng = Streams(round_number).stream(f"search/option/{name}")
-        shuffled = list(itertools.islice(deck(rng, values), len(values)))
-        drawn[name] = shuffled[place]
+    fixed = {*config.system_options, *(low_thresholds(config) if has_low_thresholds else ())}
+    by_option = {}
+    for name, values in system_of(config).option_values.items():
+        if name not in fixed:
+            texts = [repr(value) for value in values]  # unlike 1 and True, their texts differ
+            by_option[name] = tuple(map(texts.index, texts))
+    return by_option
+
+
+def propose(choices: Choices, dealt: Mapping[str, int]) -> None:
+    """Propose for each option the value at its `dealt` place."""
+    listed = system_of(choices.config).option_values
+    drawn = {name: listed[name][place] for name, place in dealt.items()}
     choices.propose("drawn from the adapter's `option_values`", system_options=drawn)
 
 

@@ -41,6 +41,7 @@ class ReplicationFocus:
 
     Attributes:
         fault: the kind of fault; "" for none.
+        background: a further kind of fault, under which the first one runs; "" for none.
         failovers, restarts: the length of the run, in multiples of the system's recovery times.
         seconds: returns a further part of the length, for the settings and a seed.
         fault_share: if not 0, each fault lasts for this fraction of the run.
@@ -60,6 +61,7 @@ class ReplicationFocus:
     """
 
     fault: str = ""
+    background: str = ""
     failovers: float = VIRTUAL_WINDOWS * WINDOW
     restarts: float = 0.0
     seconds: Callable[[Config, int], float] = lambda _config, _seed: 0.0
@@ -151,7 +153,7 @@ def for_basic_check(focus: ReplicationFocus, choices: Choices, seed: int) -> Non
 def _propose_focus(focus: ReplicationFocus, choices: Choices, seed: int) -> None:
     """Propose the fault, nodes, options and load of a focus."""
     streams, config, propose = Streams(seed), choices.config, partial(choices.propose, choices.by_kind)
-    choices.require(choices.by_kind, faults=(focus.fault,) if focus.fault else ())
+    choices.require(choices.by_kind, faults=tuple(filter(None, (focus.fault, focus.background))))
     if focus.follows:
         focus = _following(focus, config, choices.explicit)
     if not has_rare_operations(config):

@@ -5,8 +5,10 @@ Rules
        and members with snapshots each get about a third of the time; the last has one seed for each entry of its round
        that the adapter allows. The division depends only on the settings, so a seed has one kind on every machine.
     2. A group gives its turns to the entries of its round, in order.
-    3. Each row that concerns the system either runs or has a reason why it is left out.
-    4. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
+    3. A seed's background and options are dealt so that each soon meets each kind, and each other
+       (`harness.plan.pairs`). The opening seeds have no background. All that repeats after a *cycle* of seeds.
+    4. Each row that concerns the system either runs or has a reason why it is left out.
+    5. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
 
 >>> kinds = kinds_of(Sweep(Config(cluster="local", nodes=1)))
 >>> kinds[0].name, kinds[0].why_skipped.reason
@@ -17,7 +19,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -26,10 +28,10 @@ from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.config.obstacles import Obstacle, give
 from splitbrain.harness.config.requirements import with_added_faults
 from splitbrain.harness.config.situations import OPENING_SEEDS
-from splitbrain.harness.plan import option_values, replication, requests, run_table, search, storage
+from splitbrain.harness.plan import option_values, pairs, replication, requests, run_table, search, storage
 from splitbrain.harness.plan.focus import PERIOD, ROUND
 from splitbrain.harness.plan.model import catalogue_of, profile_of
-from splitbrain.harness.plan.run_table import Group, Row
+from splitbrain.harness.plan.run_table import NO_BACKGROUND, Background, Group, Row
 from splitbrain.harness.plan.storage import StorageFocus
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.plan.composition import names_in
@@ -40,6 +42,8 @@ REPLICATION_SEEDS = 8
 #: On virtual time, by the number of nodes in a storage run.
 VIRTUAL_STORAGE_SEEDS = {3: 10, 4: 7, 5: 5}
 TIMEOUT_SEEDS, TIMEOUT_SEEDS_WITH_CHANGES = 3, 1  # the latter if the adapter can change members
+CYCLE_SEEDS_MIN = 500  # enough for all pairs, and for most triples
+_KIND, _BACKGROUND = "kind of run", "its background"  # no option has such a name
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +52,7 @@ class RunKind:
 
     Attributes:
         why_skipped: why the sweep leaves it out; None if it runs.
-        cycle: the number of seeds after which the kinds repeat.
+        cycle: the number of seeds after which the kinds, backgrounds and options repeat.
         offsets: its seeds among the first `cycle`; none for a basic check.
     """
 
@@ -115,18 +119,19 @@ def configure_seed(sweep: Sweep, seed: int, times: Mapping[str, Any] = {}) -> Ch
             choices.adopt("drawn by the seed", search.varied(sweep.config, seed, sweep.explicit))
         _add_faults(choices)
         return choices
-    row, turn = _Dealer(sweep).deal(seed)
+    dealer = _Dealer(sweep)
+    row, turn = dealer.deal(seed)
+    background, option_places = dealer.conditions(seed)
     choices = sweep.choices(row.name)
     choices.require("scaled to the failover time alone, since the seed restarts no node", **times)
     if row.group is not Group.TIMEOUTS:
         requests.propose_workload(choices, turn, has_calm_periods=isinstance(row.focus, StorageFocus))
     if isinstance(row.focus, StorageFocus):
-        # An application has time for few runs, so its full and short ones share the values of its options.
-        option_values.propose(choices, seed if sweep.has_dependent_roles() else turn)
+        option_values.propose(choices, option_places)
         storage.for_seed(row.focus, sweep, choices, seed)
     else:
-        replication.for_seed(row.focus, choices, seed)
-        option_values.propose(choices, turn)
+        replication.for_seed(background.under(row.focus), choices, seed)
+        option_values.propose(choices, option_places)
     storage.propose_payloads(choices, row.focus.payload_bytes, seed)
     option_values.propose_for_nodes(choices, sweep.config, seed)
     if choices.config.workload == "watch":  # a compaction discards the events that watches read
@@ -175,12 +180,13 @@ def kinds_of_seeds(sweep: Sweep) -> list[RunKind]:
 
 
 class _Dealer:
-    """Applies rules 1 and 2."""
+    """Applies rules 1 to 3."""
 
     def __init__(self, sweep: Sweep) -> None:
         def runnable(rows: Sequence[Row]) -> list[Row]:
             return [row for row in rows if row.concerns(sweep) and not row.why_skipped(sweep)]
 
+        self._sweep = sweep
         self._rounds = {
             Group.REPLICATION: runnable(run_table.REPLICATION_ROUND),
             Group.FULL: runnable([run_table.FULL_RUNS]),
@@ -202,7 +208,8 @@ class _Dealer:
         ]
         self._order = [group for _, group in sorted(slots, key=lambda slot: slot[0])]
         passes = (math.lcm(len(self._rounds[group]), count) // count for group, count in counts.items())
-        self.cycle = len(self._order) * math.lcm(*passes)
+        rows_cycle = len(self._order) * math.lcm(*passes)  # after so many seeds, the rows repeat
+        self.cycle = rows_cycle * math.ceil(CYCLE_SEEDS_MIN / rows_cycle)
 
     def deal(self, seed: int) -> tuple[Row, int]:
         """Return the row of a seed, and the number of lower seeds in its group."""
@@ -210,6 +217,26 @@ class _Dealer:
         group = self._order[position]
         turn = passes * self._order.count(group) + self._order[:position].count(group)
         return self._rounds[group][turn % len(self._rounds[group])], turn
+
+    def conditions(self, seed: int) -> tuple[Background, dict[str, int]]:
+        """Return the background of a seed, and the place of each option's value in the adapter's list."""
+        suitable = [background for background in run_table.BACKGROUNDS if background.suits(self._sweep)]
+        backgrounds = tuple(background for background in suitable for _ in range(background.weight))
+        options = {
+            is_low: option_values.places(self._sweep.config, has_low_thresholds=is_low)
+            for is_low in (False, True)
+        }
+        runs = []
+        for place in range(self.cycle):
+            row, _ = self.deal(place)
+            factors: dict[str, tuple[Hashable, ...]] = {_KIND: (row.name,)}
+            if row.has_backgrounds:
+                factors[_BACKGROUND] = backgrounds if place >= OPENING_SEEDS else (NO_BACKGROUND,)
+            factors |= options[not isinstance(row.focus, StorageFocus) and row.focus.has_low_thresholds]
+            runs.append(tuple(factors.items()))
+        values: dict[str, Any] = dict(pairs.dealt(tuple(runs))[seed % self.cycle])
+        del values[_KIND]
+        return values.pop(_BACKGROUND, NO_BACKGROUND), values
 
 
 def _seeds_per_pass(sweep: Sweep) -> dict[Group, int]:

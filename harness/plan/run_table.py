@@ -1,7 +1,8 @@
 """The table of the kinds of run in a sweep of real servers. `harness.plan.run_kinds` deals the seeds to its rows.
 
 A *basic check* is a short run that forces one textbook situation, once, early in a sweep. It passes only if the run
-is valid and the situation arose (`harness.verdict.situations`). All other rows are run by seeds.
+is valid and the situation arose (`harness.verdict.situations`). All other rows are run by seeds. Those that follow a
+script run under a *background*, which is dealt independently of the row.
 
 To add a kind, write its row and list it in `BASIC_CHECKS` or in a round. The manual's table is generated from these.
 """
@@ -55,6 +56,7 @@ class Row:
         is_rule_of_recovery: whether that rule is about catching up, and not only about what clients are told.
         situations: for a basic check, what must arise in its run.
         needs_early_keys: for a basic check, whether its situation includes values that were deleted or overwritten.
+        has_backgrounds: whether its seeds run under the `BACKGROUNDS`.
     """
 
     name: str
@@ -68,11 +70,72 @@ class Row:
     is_rule_of_recovery: bool = False
     situations: tuple[Situation, ...] = ()
     needs_early_keys: bool = False
+    has_backgrounds: bool = False
 
     def why_skipped(self, sweep: Sweep) -> Obstacle | None:
         """Return the first reason to leave it out of a sweep."""
         reasons = (*(need(sweep) for need in self.needs), *map(sweep.why_not_allowed, self.families))
         return next(filter(None, reasons), None)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Background:
+    """A lasting condition under which a seed runs its script; see `nemesis.plan.backgrounds`.
+
+    Attributes:
+        suits: whether a sweep may use it.
+        weight: how often it is dealt, relative to the others.
+        nodes: the sizes of the cluster, in place of those of the script.
+    """
+
+    name: str
+    suits: Callable[[Sweep], bool] = lambda _sweep: True
+    weight: int = 1
+    nodes: tuple[int, ...] = ()
+
+    @property
+    def fault(self) -> str:
+        return f"background-{self.name}"
+
+    def under(self, focus: ReplicationFocus) -> ReplicationFocus:
+        """Return the focus of a script with this background."""
+        if self is NO_BACKGROUND:
+            return focus
+        return replace(focus, background=self.fault, nodes=self.nodes or focus.nodes)
+
+
+def _may_lose_quorum(sweep: Sweep) -> bool:
+    """A script's cut comes on top of a lasting one, so that for a moment no majority may be left."""
+    return not (sweep.why_no_leader_changes() or sweep.why_no_total_outage())
+
+
+def _may_remove_absent_node(sweep: Sweep) -> bool:
+    if not (_may_lose_quorum(sweep) and sweep.changes_members()):
+        return False
+    return not (sweep.why_no_new_members() or sweep.why_no_outage_of_voters())
+
+
+NO_BACKGROUND = Background(name="none", weight=3)
+BACKGROUNDS = (
+    NO_BACKGROUND,
+    Background(
+        name="slow-syncs",
+        suits=lambda sweep: sweep.system.persists_data and not sweep.why_not_virtual(),
+        weight=2,
+    ),
+    Background(name="removal", suits=_may_remove_absent_node, nodes=(4, 5)),
+    Background(name="partial-partition", suits=_may_lose_quorum, nodes=(3, 3, 5)),
+    Background(name="absence", suits=_may_lose_quorum, nodes=(5,)),
+    Background(
+        name="skewed-clocks",
+        suits=lambda sweep: CLOCK in sweep.system.survives and not sweep.why_not_virtual(),
+    ),
+)
+
+
+def background_in(config: Config) -> str:
+    """Return the name of a run's background; "" if it has none."""
+    return next((background.name for background in BACKGROUNDS if background.fault in config.faults), "")
 
 
 # -- basic checks
@@ -329,7 +392,9 @@ BASIC_CHECKS = (
 
 # -- replication
 
-_leader_changes = partial(Row, group=Group.REPLICATION, needs=(Sweep.why_no_leader_changes,))
+_leader_changes = partial(
+    Row, group=Group.REPLICATION, needs=(Sweep.why_no_leader_changes,), has_backgrounds=True
+)
 #: On real time, runs are too few for more kinds, and not every machine can drop the responses to clients.
 _virtual_leader_changes = partial(_leader_changes, needs=(Sweep.why_no_leader_changes, Sweep.why_not_virtual))
 _CUTS = ReplicationFocus(fault="succession", follows=True, bare_majorities=True)
@@ -339,17 +404,12 @@ _LOGS = _leader_changes(
     title="one leader after another is cut off; some runs have the adapter's lowest thresholds, or five nodes",
     focus=_CUTS,
 )
-_STALE_LEADERS = _leader_changes(
-    name="stale-leaders",
-    title="a leader is paused, delayed or slow to sync, and notices late that it was replaced",
-    families=("pause",),
-    focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
-)
 _quorums = partial(
     Row,
     group=Group.REPLICATION,
     concerns=Sweep.is_leaderless,
     needs=(Sweep.why_no_scripts, Sweep.why_no_majority),
+    has_backgrounds=True,
 )
 _CONTENTION = _quorums(
     name="contention",
@@ -404,9 +464,13 @@ REPLICATION_ROUND = (
         families=("pause",),
         focus=replace(_CUTS, fault="succession-late-vote"),
     ),
-    _STALE_LEADERS,
+    _leader_changes(
+        name="stale-leaders",
+        title="a leader is paused or delayed, and notices late that it was replaced",
+        families=("pause",),
+        focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
+    ),
     replace(_LOGS, focus=replace(_CUTS, nodes=(5, 5, 3))),
-    replace(_STALE_LEADERS, focus=replace(_CUTS, fault="succession-held", ops_per_failover=30)),
     _CONTENTION,
     _quorums(
         name="changing-quorums",
@@ -470,7 +534,7 @@ TIMEOUTS_ROUND = (
 
 # -- members and snapshots
 
-_interruptions = partial(Row, group=Group.MEMBERS, families=("kill", "pause"))
+_interruptions = partial(Row, group=Group.MEMBERS, families=("kill", "pause"), has_backgrounds=True)
 _member_changes = partial(
     _interruptions,
     concerns=Sweep.changes_members,

@@ -136,16 +136,18 @@ class StoredCheck(msgspec.Struct, frozen=True):
 
 
 class StoredSettings(msgspec.Struct, frozen=True):
-    """The kind of a run, its load, and the reason for each setting that was given or changed."""
+    """The kind of a run, its background, its load, and the reason for each setting that was given or changed."""
 
     kind: str
     rate_hz: float
     time_limit_s: float
     reasons: dict[str, str]
+    background: str = ""
 
     def lines(self) -> list[str]:
+        under = f", under the background {self.background}" if self.background else ""
         return [
-            f"kind of run: {self.kind}",
+            f"kind of run: {self.kind}{under}",
             f"rate {self.rate_hz:g}/s: {self.reasons.get('rate_hz', 'the default')}",
             f"length {self.time_limit_s:g} s: {self.reasons.get('time_limit_s', 'the default')}",
         ]

@@ -35,7 +35,7 @@ class Episodes:
         is_triggered: whether a reactive fault has an injection that is not healed yet.
         give_up_waiting: injects those of some reactive faults whose event has not come; returns whether it did.
         wait_for_members: returns when the members are those that the active faults ask for.
-        wait_for_recovery: returns when the cluster serves, and all its voters keep up.
+        wait_for_recovery: returns when the cluster serves, and its voters keep up unless a lasting fault cuts them off.
         end_ms: when the time for faults is over.
     """
 

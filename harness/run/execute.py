@@ -35,6 +35,7 @@ from splitbrain.harness.errors import (
 )
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components, resolve
+from splitbrain.harness.plan.run_table import background_in
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.ending import Ending, Reason
@@ -88,7 +89,9 @@ class Execution:
             return self
         kind = choices.kind or "as configured"
         return self.revise(
-            settings=StoredSettings(kind, config.rate_hz, config.time_limit_s, choices.reasons)
+            settings=StoredSettings(
+                kind, config.rate_hz, config.time_limit_s, choices.reasons, background_in(config)
+            )
         )
 
 

@@ -28,6 +28,7 @@ from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.contract import UNSUPPORTED
+from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Disk
 from splitbrain.nemesis.plan.kinds import KINDS
@@ -55,12 +56,15 @@ UNANSWERED_MIN = 3  # so many operations of one kind in a row without a response
 NO_RESPONSE = ("refused", "timeout")  # the errors of operations that no node accepted
 
 
-async def wait_under_load(run: RunContext) -> None:
-    """Wait until a new write has succeeded, and all voters keep up with the leader. The caller limits the time."""
+async def wait_under_load(run: RunContext, nemesis: Nemesis) -> None:
+    """Wait until a new write has succeeded, and the voters keep up with the leader. The caller limits the time."""
     since_ns, pause_s = run.cluster.now_ns(), LOAD_POLL_S
     while True:
         await asyncio.sleep(pause_s)
-        if write_probe.accepts_writes(run.recorder.ops, since_ns) and await run.cluster.is_in_step():
+        blocked = []
+        if run.plan.goes_on_without_cut_off_nodes:
+            blocked = [link for link, rule in nemesis.rules.links.items() if rule.blocked]
+        if write_probe.accepts_writes(run.recorder.ops, since_ns) and await run.cluster.is_in_step(blocked):
             return
         pause_s = min(pause_s + LOAD_POLL_S, FINAL_PAUSE_MAX_S)
 

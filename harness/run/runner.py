@@ -298,7 +298,7 @@ class _Runner:
                 await self._injector.perform(
                     self._run.sleep_until,
                     limit_ms - quiet_at_end_ms(limit_ms),
-                    lambda: wait_under_load(self._run),
+                    lambda: wait_under_load(self._run, self._injector.nemesis),
                 )
         if self._liveness is not None:
             await self._break_minority(self._liveness)

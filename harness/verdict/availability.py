@@ -222,7 +222,8 @@ def explain_excessive_outages(
             )
     else:
         advice = [f"no fault was active during the outage; {_LOOK_AT_LOGS}"]
-    if kind == "write" and any(isinstance(fault.event.fault, Disk) for fault in faults):
+    disk_rules = [fault.event.fault.rule() for fault in faults if isinstance(fault.event.fault, Disk)]
+    if kind == "write" and not all(rule.is_only_slow for rule in disk_rules):
         advice.append("if a library refuses writes after a disk error, list its exception in `fatal_errors`")
     return [
         headline,

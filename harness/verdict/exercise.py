@@ -76,6 +76,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         disk_limits: what the crash model leaves out (`harness.verdict.disk.model_limits`).
         name_words: of a single run; see `nemesis.live.site_names.SiteNames.words`.
         kinds: in a search of real servers, the number of seeds of each kind of run (`harness.plan.run_table`).
+        backgrounds: the number of runs under each background (`harness.plan.run_table`).
         skipped: the kinds that the search skips, or of which no seed has run, each with the reason.
         hints: declarations that would explain a failure (`harness.verdict.hints`).
         workloads: on real servers, the number of runs of each workload that the system supports.
@@ -144,6 +145,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     proofs_s: float = 0.0
     longest_outage: Outage | None = None
     searched_s: float = 0.0
+    backgrounds: dict[str, int] = {}
 
     def __post_init__(self) -> None:
         fields = (
@@ -197,6 +199,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             disruptions=_summed(self.disruptions, other.disruptions),
             silent_nodes={node: silent[node] for node in sorted(silent) if not answers.get(node)},
             kinds=kinds,
+            backgrounds=_summed(self.backgrounds, other.backgrounds),
             workloads=_summed(self.workloads, other.workloads),
             successes=_summed(self.successes, other.successes),
             isolated_errors={

@@ -12,6 +12,7 @@ from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.operations import keys_of
+from splitbrain.harness.plan.run_table import background_in
 from splitbrain.harness.plan.storage import TIMED_DISK_FAULTS
 from splitbrain.harness.record.facts import RunRecord, triggered_ids
 from splitbrain.harness.record.node_events import has_election
@@ -155,6 +156,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         disk_limits=limits_of_run(config, record),
         name_words=record.name_words,
         situations=situations,
+        backgrounds={background: 1} if (background := background_in(config)) else {},
         armed=dict(Counter(armed.values())),
         fired=_count_among(armed, triggered_ids(record.faults)),
         unaimed=_count_among(armed, triggered_ids(unaimed_faults)),
@@ -201,6 +203,10 @@ def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
     system = system_of(config)
     untried: _Gaps = {}
     injected = [fault.event.fault for fault in record.faults if fault.started_ns is not None]
+    # A slow disk tests no error.
+    injected = [
+        fault for fault in injected if not (isinstance(fault, faults.Disk) and fault.rule().is_only_slow)
+    ]
     for name, fault_types in _MAIN_FAULTS.items():
         flag = TIMED_DISK_FAULTS.get(name, name)
         applies = flag not in system.inapplicable_faults and len(record.nodes) >= kind(flag).nodes_min

@@ -25,8 +25,8 @@ Rules
     2. A node that was asked to leave may or may not be a voter until it is seen to have joined. The healthy nodes must
        be a majority either way.
     3. Other faults leave doubt while they are active, so there is no period then. Some events leave *lasting
-       doubt*, so that no period follows them: a fault of a disk or a clock, a user-defined fault, an exit that no fault
-       explains, and a kill or an outage that the system does not promise to survive.
+       doubt*, so that no period follows them: an error of a disk, a fault of a clock, a user-defined fault, an exit
+       that no fault explains, and a kill or an outage that the system does not promise to survive.
     4. A node or a connection that has failed for some time may back off (wait before it retries) for as long again.
 """
 
@@ -215,10 +215,12 @@ def _injected_faults(record: RunRecord) -> list[_InjectedFault]:
         if fault.impact is None:
             continue
         extent = extent_of(fault)
+        # A slow sync that begins just before the heal still takes its whole delay.
+        overtime_ms = max((rule.sync_delay_ms for rule in fault.impact.disks.values()), default=0.0)
         faults.append(
             _InjectedFault(
                 start_ns=extent.start_ns,
-                stop_ns=extent.stop_ns,
+                stop_ns=extent.stop_ns + round(1e6 * overtime_ms),
                 impact=fault.impact,
                 is_hold=isinstance(fault.event.fault, Hold),
                 changes_members=isinstance(fault.event.fault, Membership),
@@ -260,7 +262,8 @@ def _leaves_lasting_doubt(impact: Impact, promise: Promise) -> bool:
     """Return whether a correct system may stay unwell after this fault has been healed."""
     # Leave out the disks of killed nodes. Those belong to a power loss, which keeps all that was synced, and so counts
     # only as a kill.
-    running_with_faulty_disk = impact.disks.keys() - set(impact.killed)
+    with_faulty_disk = {node for node, rule in impact.disks.items() if not rule.is_only_slow}
+    running_with_faulty_disk = with_faulty_disk - set(impact.killed)
     # `damages` corrupt the files of a killed node. The nodes of `dies_at_end` are killed just before the heal.
     if running_with_faulty_disk or impact.damages or impact.dies_at_end:
         return True
@@ -276,7 +279,8 @@ def _healthy_nodes(impacts: Sequence[Impact], running: set[str], delay_ms: float
     """
     rules_by_link: dict[Link, list[LinkRule]] = {}  # the network faults, by (sender, receiver)
     for impact in impacts:
-        if impact.slowed or impact.crash_points:
+        has_slow_disk = any(rule.is_only_slow for rule in impact.disks.values())
+        if impact.slowed or has_slow_disk or impact.crash_points:
             # A node that is slow, or may crash at any moment, is neither healthy nor down.
             return Doubt.SLOW_NODE
         running = running.difference(impact.killed, impact.paused)

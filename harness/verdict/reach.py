@@ -30,6 +30,7 @@ def to_json(figures: Exercise | None, *, is_campaign: bool = False) -> dict[str,
         "sites_crashed": crashed,
         "gaps": {str(gap.key): str(gap.obstacle) for gap in listed if gap.key},
         "kinds": figures.kinds,
+        "backgrounds": figures.backgrounds,
         "left_out": figures.left_out,
         "workloads": figures.workloads,
         "situations": figures.situations,
@@ -52,10 +53,16 @@ def lines(figures: Exercise | None, *, is_campaign: bool = False) -> list[str]:
     return [*_reached(figures), *untested, *(f"note: {hint}" for hint in figures.hints)]
 
 
+def _with_counts(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{name} {count}" for name, count in counts.items())
+
+
 def _reached(figures: Exercise) -> Iterator[str]:
     yield f"profile: {figures.profile}"
     if figures.kinds:
-        yield f"seeds by pattern of faults: {', '.join(f'{name} {count}' for name, count in figures.kinds.items())}"
+        yield f"seeds by pattern of faults: {_with_counts(figures.kinds)}"
+    if figures.backgrounds:
+        yield f"runs by background: {_with_counts(figures.backgrounds)}"
     crashed, seen = figures.crashed_sites()
     if seen:
         yield f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}"

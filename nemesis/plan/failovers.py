@@ -244,6 +244,13 @@ def windows(span_ms: float, failover_ms: float) -> Iterator[tuple[float, float]]
         yield window * length_ms + min(WINDOW_GAP * failover_ms, length_ms / 10), (window + 1) * length_ms
 
 
+def held_syncs(nodes: Nodes, random: Random, failover_ms: float) -> tuple[Hold, Trigger]:
+    """Let the threads of each node that has led wait at their syncs, while its other threads go on."""
+    hold_ms = round(failover_ms * uniform(random, *SYNC_HOLD), 1)
+    when = Trigger(on="site", after="leader", effects=("sync",), times=SYNC_HOLDS, hold_ms=hold_ms)
+    return Hold(aim="trigger", nodes=(nodes[0],)), when
+
+
 def _script(
     actions: Sequence[Action],
     sequences: Sequence[Sequence[str]] = SEQUENCES,
@@ -269,11 +276,7 @@ def _script(
                 for fault, when in next(dealt)(turn, random):
                     yield Step(start_ms, stop_ms, fault, when)
             if holds_leaders:
-                hold_ms = round(failover_ms * uniform(random, *SYNC_HOLD), 1)
-                when = Trigger(
-                    on="site", after="leader", effects=("sync",), times=SYNC_HOLDS, hold_ms=hold_ms
-                )
-                yield Step(start_ms, stop_ms, Hold(aim="trigger", nodes=(nodes[0],)), when)
+                yield Step(start_ms, stop_ms, *held_syncs(nodes, random, failover_ms))
 
     return draw
 

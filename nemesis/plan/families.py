@@ -11,7 +11,8 @@ FAMILIES = {
         (
             "moving-majority delay-then-cut isolate-new-leader split-in-change "
             "basic-isolated-leader basic-pending-writes basic-lagging-follower "
-            "basic-lagging-replica basic-long-partition basic-elections"
+            "basic-lagging-replica basic-long-partition basic-elections "
+            "background-absence background-partial-partition"
         ),
     ),
     "latency": ("messages are delayed", "jitter distance stragglers rate late-response"),
@@ -25,11 +26,11 @@ FAMILIES = {
     "pause": ("processes are paused or slowed down", "slow"),
     "upgrade": ("nodes restart with another version", ""),
     "failpoint": ("faults just before a chosen system call", ""),
-    "clock": ("clocks jump or drift", "timer-drift basic-leader-clock"),
-    "disk": ("writes and syncs are slow, or fail", "basic-slow-disks"),
+    "clock": ("clocks jump or drift", "timer-drift basic-leader-clock background-skewed-clocks"),
+    "disk": ("writes and syncs are slow, or fail", "basic-slow-disks background-slow-syncs"),
     "power-loss": ("unsynced data is lost", "torn-write lying-disk"),
     "bit-flip": ("stored data is damaged", "misdirected-write truncate"),
-    "membership": ("nodes leave and rejoin", "basic-replaced-node"),
+    "membership": ("nodes leave and rejoin", "basic-replaced-node background-removal"),
     "transfer": ("leadership is transferred", "basic-transfers"),
 }
 

@@ -31,6 +31,7 @@ from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
 from splitbrain.nemesis.plan import (
+    backgrounds,
     basic_faults,
     contention,
     failovers,
@@ -202,6 +203,7 @@ class FaultKind:
             also has `draw_script` uses that in a `mix`, and if the system's failover time is unknown. Scenarios and
             Maelstrom nodes report no elections, so `draw` is the substitute there.
         scales_with_restarts: whether `draw_steps` gets the restart time in place of the failover time.
+        has_absent_node: whether `draw_steps` keeps the first of its nodes away. Other scripts then do without it.
     """
 
     name: str
@@ -225,6 +227,7 @@ class FaultKind:
     allows_restart: bool = False
     draw_steps: failovers.DrawSteps | None = None
     scales_with_restarts: bool = False
+    has_absent_node: bool = False
 
     @property
     def base_name(self) -> str:
@@ -791,6 +794,30 @@ _BASIC_KINDS = (
         draw_changes(("transfer",)), nodes_min=3, category="membership", draw_steps=basic_faults.transfers,
     ),
 )  # fmt: skip
+#: The conditions under which a sweep runs its scripts.
+_BACKGROUND_KINDS = (
+    FaultKind(
+        "background-slow-syncs", "the syncs of one node after another take about as long as a failover",
+        draw_disks, category="disk", draw_steps=backgrounds.slow_syncs,
+    ),
+    FaultKind(
+        "background-absence", "a node is cut off for many failovers, and returns with an old log",
+        draw_partitions(("one",)), nodes_min=3, draw_steps=backgrounds.absence, has_absent_node=True,
+    ),
+    FaultKind(
+        "background-removal", "a node is cut off for many failovers; meanwhile it is removed, and later added again",
+        draw_changes(("remove",)), nodes_min=3, category="membership", draw_steps=backgrounds.removal,
+        has_absent_node=True,
+    ),
+    FaultKind(
+        "background-partial-partition", "a cut link, a bridge or a ring lasts for many failovers",
+        draw_partitions(("bridge",)), nodes_min=3, draw_steps=backgrounds.partial_partition,
+    ),
+    FaultKind(
+        "background-skewed-clocks", "the wall clock of one node after another is set forward or back",
+        draw_clocks, category="clock", draw_steps=backgrounds.skewed_clocks,
+    ),
+)  # fmt: skip
 BASIC_NAMES = frozenset(fault_kind.name for fault_kind in _BASIC_KINDS)
 KINDS: Mapping[str, FaultKind] = {
     **FAULTS,
@@ -805,6 +832,7 @@ KINDS: Mapping[str, FaultKind] = {
             _DISK_ERROR_FAILPOINT,
             *_SERVER_KINDS,
             *_BASIC_KINDS,
+            *_BACKGROUND_KINDS,
         )
     ),
 }

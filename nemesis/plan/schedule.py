@@ -4,7 +4,8 @@
 
 Invariants
     1. Each kind has its own random stream, so adding a kind to a run does not change the faults of the others.
-       Only the nodes that destructive kinds hit are chosen for all of them together (`nemesis.plan.victims`).
+       Only the nodes that destructive kinds hit are chosen for all of them together (`nemesis.plan.victims`),
+       and scripts do without a node that another kind keeps away (`FaultKind.has_absent_node`).
     2. Events of one kind do not overlap, except for the steps of a multi-step kind. Events of different kinds are
        meant to overlap, unless their composition says otherwise (`nemesis.plan.composition`).
     3. The last `quiet_ms` of a run have no faults, so that the system can recover before the final reads.
@@ -47,7 +48,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.nemesis.draws import deck, integer, log_uniform, uniform
+from splitbrain.nemesis.draws import deck, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.plan.composition import Combination, Composition, kinds_in, parse
 from splitbrain.nemesis.plan.events import UNAIMED as UNAIMED
 from splitbrain.nemesis.plan.events import FaultEvent as FaultEvent
@@ -254,7 +255,18 @@ class _Drawer:
 
     def _steps(self, fault_kind: FaultKind, random: Random, span_ms: float) -> Iterator[Step]:
         assert fault_kind.draw_steps is not None, "only a script has steps"
-        return fault_kind.draw_steps(self._nodes, random, span_ms, self._script_unit_ms(fault_kind))
+        nodes = self._script_nodes(fault_kind)
+        return fault_kind.draw_steps(nodes, random, span_ms, self._script_unit_ms(fault_kind))
+
+    def _script_nodes(self, fault_kind: FaultKind) -> Sequence[str]:
+        """Return the nodes among which a script draws. Its minorities must leave room for an absent node."""
+        if not any(other.has_absent_node for other in self._kinds.values()):
+            return self._nodes
+        absent = pick(self._stream("nemesis/absent"), self._nodes)
+        present = tuple(node for node in self._nodes if node != absent)
+        if fault_kind.has_absent_node:
+            return (absent, *present)
+        return present if len(present) >= fault_kind.nodes_min else self._nodes
 
     def _place_steps(
         self, fault_kind: FaultKind, steps: Iterable[Step], start_ms: float

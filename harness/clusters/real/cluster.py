@@ -44,7 +44,7 @@ from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused, unexcused
-from splitbrain.nemesis.target import CustomStep
+from splitbrain.nemesis.target import CustomStep, Link
 
 T = TypeVar("T")
 
@@ -234,15 +234,18 @@ class RealCluster(RealTarget, OptionalFeatures):
                 self._recovery.removed = dict.fromkeys(self.nodes, "membership")  # no node can be blamed
         return self._recovery
 
-    async def is_in_step(self) -> bool:
+    async def is_in_step(self, blocked: Collection[Link] = ()) -> bool:
         statuses = await self.monitor.statuses()
         if (leader := self.monitor.claims.leader(statuses)) is None:
             return False
-        voters = self.nodes
+        voters = [
+            node for node in self.nodes if (node, leader) not in blocked and (leader, node) not in blocked
+        ]
         if self.roster.may_have_changed:
-            if (view := await self.roster.members()) is None or await self.roster.dissenters(view):
+            view = await self.roster.members()
+            if view is None or not set(await self.roster.dissenters(view)).isdisjoint(voters):
                 return False
-            voters = view.voters
+            voters = [node for node in view.voters if node in voters]
         if any(statuses[node] is None for node in voters):
             return False
         return self.monitor.replicas is None or await self.monitor.replicas.keep_up(voters, leader)

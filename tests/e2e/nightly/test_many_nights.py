@@ -1,5 +1,6 @@
 """Weeks of nights with a fake runner: bugs appear, are accepted, fixed and return, and files move."""
 
+import itertools
 import json
 import shutil
 import tempfile
@@ -496,11 +497,13 @@ def test_shards_divide_the_checks_and_shrinking_takes_none_of_their_time(project
 
 
 @pytest.mark.integration
-def test_a_night_begins_with_a_kind_of_run_that_the_last_did_not_reach(project):
+def test_a_night_goes_on_where_the_last_one_stopped(project):
     project.has_basic_checks = True
-    project.night(budget="40s")
-    *reached, missed = (kind for kind in project.tasks[-1].prepared.kinds() if kind.share)
-    suite = {"name": "s0", "exercised": {"kinds": {kind.name: 1 for kind in reached}}}
-    (project.folder / "nightly/nights/9.json").write_text(json.dumps({"seed": 0, "suites": [suite]}))
-    project.night(budget="1s")
-    assert missed.has(project.tasks[-1].seed)
+    seeds = []
+    for budget in ("40s", "1s", "20s"):
+        project.night(budget=budget)
+        seeds += [task.seed for task in project.tasks if not task.basic_check]
+    cycle = max(kind.cycle for kind in project.tasks[-1].prepared.kinds())
+    assert len(seeds) >= 3
+    assert {(later - seed) % cycle for seed, later in itertools.pairwise(seeds)} == {1}
+    assert len({seed // cycle for seed in seeds}) == len(seeds)

@@ -7,6 +7,7 @@ import pytest
 from splitbrain.harness.clusters.compose import project
 from splitbrain.harness.nightly import schedule, settings
 from splitbrain.harness.nightly.backlog import Backlog
+from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.plan.run_table import FULL_RUNS
 
 pytestmark = pytest.mark.integration
@@ -35,7 +36,7 @@ def suite(tmp_path, monkeypatch):
 @pytest.mark.parametrize("root_seed", range(3))
 def test_full_runs_come_first(suite, tmp_path, root_seed):
     kinds = {kind.name: kind for kind in schedule.task_of(suite, is_long=False).prepared.kinds()}
-    seeds = schedule._seeds(suite, root_seed, None, Backlog(tmp_path))
+    seeds = schedule._seeds(SuiteCampaign(suite), root_seed, None, Backlog(tmp_path))
     assert [kinds[FULL_RUNS.name].has(seed) for seed in itertools.islice(seeds, 2)] == [True, True]
 
 

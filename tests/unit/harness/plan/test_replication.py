@@ -465,9 +465,10 @@ def test_a_wrong_option_of_one_node_is_rejected(sweep_of, line, options, message
         sweep_of(LEADS, line, system_options=options).plan(0)
 
 
-@pytest.mark.parametrize("fault", ["succession-held", "snapshot-interrupted", "membership-snapshot"])
+@pytest.mark.parametrize(
+    "fault", ["succession-held", "background-slow-syncs", "snapshot-interrupted", "membership-snapshot"]
+)
 @pytest.mark.parametrize("cluster", ["virtual", "local"])
 def test_scripts_reach_into_the_code_after_an_event_only_under_the_tracer(sweep_of, fault, cluster):
-    sweep = sweep_of(LEADS, *CHANGES, cluster=cluster)
-    plan = sweep.plan(next(seed for seed in range(30) if fault in sweep.config_of(seed).faults))
+    plan = sweep_of(LEADS, *CHANGES, cluster=cluster, faults=[fault], time_limit_s=36, rate_hz=1).plan(0)
     assert any(event.when and event.when.after for event in plan.faults) == (cluster == "virtual")

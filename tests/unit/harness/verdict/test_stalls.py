@@ -128,6 +128,13 @@ def test_a_stall_counts_only_if_it_was_over_before_a_host_was_lost(lost_s, is_st
         ([(26, 27, KILL)], False),  # it may have hit a new leader
         ([(5, 20, CUT)], False),  # its connections may back off
         ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=60_000))], False),
+        ([(5, 6, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=900))], True),
+        ([(19, 35, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=900))], False),
+        (
+            [(5, 6, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=30_000))],
+            False,
+        ),  # a sync still waits
+        ([(5, 6, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=900, sync_error=0.1))], False),
     ],
 )
 def test_only_a_healthy_majority_must_serve(injected, is_stall):
