@@ -82,6 +82,7 @@ class RunLoop:
     ) -> T:
         """Create the event loop and run on it; a cluster on virtual time overrides this."""
         with asyncio.Runner() as runner:
+            runner.get_loop().set_exception_handler(_log_unless_pipe_broke)
             return runner.run(self._run_and_clean_up(main, close))
 
     async def _run_and_clean_up(
@@ -135,6 +136,16 @@ class RunLoop:
             self.problems.append(_message(error))
             if not self._has_begun:  # the run has no results in which to report the problem
                 sys.stderr.write(f"{_message(error)}\n")
+
+
+def _log_unless_pipe_broke(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Keep asyncio from printing a traceback for a write to a child that has exited.
+
+    A signal to our process group ends the children too. Code that reads from a child reports its exit.
+    """
+    is_of_pipe = type(context.get("future")) is asyncio.Future  # and not of a task
+    if not (is_of_pipe and isinstance(context.get("exception"), BrokenPipeError)):
+        loop.default_exception_handler(context)
 
 
 def _message(error: Exception) -> str:
