@@ -47,7 +47,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, moments, version
 from splitbrain.harness.report.summary import evidence
 from splitbrain.harness.reproduce.original import Original
-from splitbrain.harness.reproduce.replay import TRIES_AFTER_EXACT, Replay, forms_of
+from splitbrain.harness.reproduce.replay import Replay, forms_of
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Subject
@@ -108,11 +108,12 @@ def main(args: argparse.Namespace) -> int:
     console = Console(stderr=args.json)
     results = []
     for replay in replays:
-        if is_explained := bool(replays[0].reproduced):
-            replay.tries_max = TRIES_AFTER_EXACT
-        results.append(_replay(replay, source, args, console, is_explained=is_explained))
-        if replay.shown.results.interrupted:
+        results.append(_replay(replay, source, args, console))
+        if replay.reproduced or replay.is_interrupted:
             break
+    for left_out in replays[len(results) :]:
+        cluster = left_out.plan.config.cluster
+        notes.append(f"to run the real form: {files.command('replay', source)} --cluster {cluster}")
     for note in notes:
         console.print_plain(one_line(f"replay: {note}"))
     # The first form that shows the failure decides, and otherwise the worst verdict.
@@ -164,9 +165,9 @@ def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], lis
 
 
 def _replay(
-    replay: Replay, source: Path, args: argparse.Namespace, console: Console, *, is_explained: bool
+    replay: Replay, source: Path, args: argparse.Namespace, console: Console
 ) -> tuple[int, dict[str, Any]]:
-    """Run and report one form; return its exit code and its JSON. With `is_explained`, omit its evidence."""
+    """Run and report one form; return its exit code and its JSON."""
     plan = replay.plan
     saved = replay.saved  # the failure to look for, or None
     original = Original(source, replay, has_new_options=bool(args.system_options))
@@ -183,9 +184,8 @@ def _replay(
         form = "real" if plan.config.repeatability == "statistical" else "exact"
         label = f"the {form} form, on {plan.config.cluster}: "
 
-    if not is_explained:
-        headline = f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}"
-        console.print(headline, highlight=False, soft_wrap=True)
+    headline = f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}"
+    console.print(headline, highlight=False, soft_wrap=True)
     console.print_plain(*(one_line(f"warning: {mistake}") for mistake in mistakes(plan.config)))
     subject = subject_of(plan.config)
     if isinstance(subject, ClusterSubject):
@@ -195,9 +195,8 @@ def _replay(
 
     identical = original.is_identical  # None if the histories were not compared
     outcome = replay.outcome(is_identical=bool(identical))
-    if args.verbose or not is_explained:
-        signature = saved.failure.signature if saved is not None else ""
-        console.print_plain("", *evidence(execution, is_verbose=args.verbose, signature=signature))
+    signature = saved.failure.signature if saved is not None else ""
+    console.print_plain("", *evidence(execution, is_verbose=args.verbose, signature=signature))
     for line in (*original.notes, *replay.notes, *_notes_on_stop(execution)):
         console.print_plain(f"replay: {one_message(line)}")
     is_same_version = recorded_version == version.current()
@@ -208,7 +207,7 @@ def _replay(
         if server_versions:
             console.print_plain(one_line(f"replay: {server_versions}"))
     if args.until is None:  # a run that was stopped halfway allows no conclusion
-        if saved is not None and replay.reproduced and not is_explained:
+        if saved is not None and replay.reproduced:
             console.print_plain(f"replay: {outcome}")
         if saved is not None or args.tries is not None:
             console.print_plain(f"replay: {label}{replay.conclusion}")

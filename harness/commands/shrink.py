@@ -66,6 +66,8 @@ def main(args: argparse.Namespace) -> int:
     store.require(directory)
     display = _Display(Console(stderr=args.json))
     display.print(f"seed {plan.seed}: shrinking {one_line(str(args.run_dir))}")
+    if not plan.config.cluster_kind.is_simulated and is_saved_failure:
+        display.print(f"  a saved failure has no history, so its plan runs first: {_run_of(plan)}")
     subject = subject_of(plan.config)
     stored = StoredRun(run_dir, directory, args.tries, display.step)
     signature = ""
@@ -132,6 +134,10 @@ def _size(plan: Plan) -> str:
     return faults if plan.config.is_scenario else f"{operations} and {faults}"
 
 
+def _run_of(plan: Plan) -> str:
+    return f"a run of {plan.config.time_limit_s:g} s with {_size(plan)}"
+
+
 class _Display:
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -148,9 +154,7 @@ class _Display:
         if not plan.config.cluster_kind.is_simulated or (step.fails and size != self._last_size):
             self._last_size = size
             outcome = "still fails" if step.fails else "does not fail"
-            self.print(
-                f"  attempt {step.number}: a run of {plan.config.time_limit_s:g} s with {size} {outcome}"
-            )
+            self.print(f"  attempt {step.number}: {_run_of(plan)} {outcome}")
 
     def result(self, original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> None:
         """Show the timeline, and how the search ended."""

@@ -28,7 +28,7 @@ from splitbrain.harness.verdict.signature import Signature, describe
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12
 ANNOUNCED_MAX = 10_000
-TIMELINES_SHOWN, TIMELINE_ROWS = 3, 8
+TIMELINES_SHOWN = 3
 
 
 class SweepDisplay:
@@ -228,7 +228,7 @@ def _evidence(run_dir: Path, signature: Signature, *, has_timeline: bool) -> lis
     if not failure.operations and (messages := results.details.get(failure.check, {}).get("lines")):
         causes = first_and_last([line for message in messages for line in one_message(message).split("\n")])
     lines = [truncate(one_line(f"    {cause}"), LINE_CHARS) for cause in causes]
-    if has_timeline and not (table := excerpt.read(run_dir, failure, TIMELINE_ROWS)).is_trivial:
+    if has_timeline and not (table := excerpt.read(run_dir, failure)).is_trivial:
         lines += [truncate(one_line(line)) for line in table.lines()]
     return [line for line in lines if line.strip()]
 

@@ -199,6 +199,8 @@ class Finding:
             return [*self.notes, also] if listed else self.notes
         counts: dict[str, list[str]] = {}
         for kind in self.kinds:
+            if not self.quotas[kind.name]:  # all seeds of this short kind are needed whole
+                continue
             title = (
                 f"{'new seeds of the suite' if kind.group == 'suite' else 'trials'} on {kind.config.cluster}"
             )

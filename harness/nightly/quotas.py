@@ -6,7 +6,7 @@ saved, exact   Their measured rate gives the number (`harness.reproduce.evidence
                kinds on which it was measured, so each kind gets the share that it had then.
 suite          Half a fix can pass all of those, and leaves a bug of an unknown rate. So new seeds of the suite
                must pass too: a fixed number, or more if the suite showed the bug only rarely.
-               If the failure has short kinds of seed, those make up the fixed number. Whole seeds must still be
+               If a kind of seed has a short form, that takes a part of its number. Whole seeds must still be
                enough to show the bug at the rate at which the suite has, since an edit may only have delayed it.
 """
 
@@ -46,10 +46,24 @@ def needed(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
     at_found_rate = -math.log(1 - CONFIDENCE) * found.trials / found.reproduced if found.reproduced else 0
     seeds = max(SUITE_SEEDS[suite[0].config.repeatability], at_found_rate)
     seeds = min(seeds, unmeasured) if quotas else unmeasured
-    short = [kind for kind in suite if kind.is_short]
-    whole = [kind for kind in suite if not kind.is_short]
-    whole_seeds = min(math.ceil(at_found_rate), seeds) if short and found.reproduced else seeds
-    return quotas | _by_weight(whole, whole_seeds) | _by_weight(short, seeds - whole_seeds)
+    whole_seeds = min(at_found_rate, seeds) if found.reproduced else seeds
+    return quotas | _by_length(suite, seeds, whole_seeds)
+
+
+def _by_length(kinds: Sequence[Kind], seeds: float, whole_seeds: float) -> dict[str, int]:
+    """Divide the seeds by weight. Of a kind's seeds, its short form takes all but its share of `whole_seeds`.
+
+    With 30 seeds, 4 whole ones and two kinds of equal weight, of which only the first is long, that gives 2 whole seeds
+    and 13 short ones of the first kind, and 15 of the second.
+    """
+    names = {kind.name for kind in kinds}
+    short = [kind for kind in kinds if kind.cut_from in names]
+    whole = [kind for kind in kinds if kind.cut_from not in names]
+    quotas, whole_quotas = _by_weight(whole, seeds), _by_weight(whole, whole_seeds)
+    for kind in short:
+        quotas[kind.name] = quotas[kind.cut_from] - whole_quotas[kind.cut_from]
+        quotas[kind.cut_from] = whole_quotas[kind.cut_from]
+    return quotas
 
 
 def _by_rate(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:

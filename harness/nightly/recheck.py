@@ -165,7 +165,8 @@ class Recheck:
         self._plan_trials()
 
     def _plan_trials(self) -> None:
-        short_kinds = filter(None, (trials.shortened(kind, self.failure) for kind in self._suite_kinds))
+        load_s = self.saved.needed_load_s
+        short_kinds = filter(None, (trials.shortened(kind, load_s) for kind in self._suite_kinds))
         self.finding.all_kinds = [
             *trials.kinds_of(self.saved, self._unfired),
             *short_kinds,
@@ -189,7 +190,8 @@ class Recheck:
                     (self.failure.of_kind(kind.name).trials + self._in_flight[kind.name] + 1) / kind.weight
                 ),
             )
-        kinds, needed = self._usable_kinds(), finding.quotas
+        needed = finding.quotas
+        kinds = [kind for kind in self._usable_kinds() if needed[kind.name]]
         shares_left = {
             kind.name: (needed[kind.name] - finding.passed(kind) - self._in_flight[kind.name])
             / needed[kind.name]

@@ -307,6 +307,17 @@ class Saved(NamedTuple):
         return cut.at(self.first_plan, round(1000 * self.failure.cut_s))
 
     @property
+    def needed_load_s(self) -> float:
+        """How long a load is known to be enough for it; 0 if runs are simulated, or a test decides when they end.
+
+        A violation after 109 s may have had its cause 3 s before. Its shrunk plan then lasts only a few seconds.
+        """
+        config = self.plan.config
+        if config.cluster_kind.is_simulated or config.scenario is not None:
+            return 0.0
+        return min(config.time_limit_s, self.failure.cut_s or config.time_limit_s)
+
+    @property
     def repeatable_plan(self) -> Plan:
         """The plan to which `FailureRecord.events_sha256` belongs."""
         return self.other_plans.get(FormName.EXACT, self.plan)

@@ -43,9 +43,9 @@ class Original:
             self._facts = Facts(programs=failure.programs, environment=failure.environment)
 
     def compare(self, replayed: Execution) -> None:
-        """Compare the first try, while its directory exists."""
+        """Compare the first try, while its directory exists. One that was interrupted would always differ."""
         config, facts = replayed.plan.config, replayed.results.facts
-        if self.sha256 is None:
+        if self.sha256 is None or replayed.results.interrupted:
             return
         if self._run_dir is not None:
             self.notes.append(self._compare_histories(self._run_dir, replayed))

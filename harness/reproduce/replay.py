@@ -51,7 +51,6 @@ from splitbrain.harness.verdict import stored
 
 #: The default numbers of tries. With 99 % probability, 44 show a bug that fails 10 % of runs, and 228 one of 2 %.
 TRIES_REAL, TRIES_SIMULATED = 44, 228
-TRIES_AFTER_EXACT = 2  # on the real cluster, once the exact form has shown the failure
 UNKNOWN_IN_A_ROW_MAX = 5  # on real nodes, unless the number of tries is given
 
 
@@ -78,6 +77,7 @@ class Replay:
         reproduced: how many of them showed the failure.
         notes: remarks for the user.
         clean: how many of them are evidence against the failure (`trials.is_clean`).
+        is_interrupted: the user has stopped the last try.
 
     Raises:
         SplitbrainError: the source cannot be read, or its plan cannot run here.
@@ -168,12 +168,12 @@ class Replay:
 
         self.tries = self.reproduced = self.clean = 0
         self._shown: tuple[Outcome, Execution] | None = None
-        self._has_failed_first = self._is_interrupted = False
+        self._has_failed_first = self.is_interrupted = False
 
     def run(self, execute: Callable[[Plan], Execution]) -> Iterator[Result]:
         """Make the tries and yield their results. `execute` runs a plan in a new run directory."""
         unknown_in_a_row = 0
-        while self.tries < self.tries_max and not self._is_interrupted:
+        while self.tries < self.tries_max and not self.is_interrupted:
             self.tries += 1
             result, outcome = self._try(execute)
             self.clean += outcome is Outcome.PASSED
@@ -201,7 +201,7 @@ class Replay:
             plan = task.draw()
         execution = execute(plan)
         result = summarize(execution)
-        self._is_interrupted = execution.results.interrupted
+        self.is_interrupted = execution.results.interrupted
         outcome = self._judge(plan, result)
         self._keep(outcome, execution)
         # After a miss on the virtual cluster, change the seed and the times.
@@ -282,7 +282,7 @@ class Replay:
     @property
     def _is_clean(self) -> bool:
         has_failed = self._shown is not None and self._shown[0] > Outcome.UNDECIDED
-        return not has_failed and not self._is_interrupted and 2 * self.clean > self.tries
+        return not has_failed and not self.is_interrupted and 2 * self.clean > self.tries
 
     @property
     def _needs_more_tries(self) -> bool:
@@ -293,7 +293,7 @@ class Replay:
     def outcome(self, *, is_identical: bool) -> str:
         """Name the result, given whether the first try had the events of the original."""
         if not self.reproduced:
-            return "not reproduced"
+            return "interrupted" if self.is_interrupted else "not reproduced"
         return "identical" if is_identical and self._has_failed_first else "found again"
 
     @property
@@ -304,6 +304,8 @@ class Replay:
             return f"{self.reproduced} of {tries} failed" + (f"; {others} had no verdict" if others else "")
         if self.reproduced:
             return f"the failure was reproduced in {self.reproduced} of {tries}"
+        if self.is_interrupted:
+            return f"interrupted in try {self.tries} of {self.tries_max}, before any had shown the failure"
         remark = f"; {others} of them had no verdict, or failed in a different way" if others else ""
         if self._needs_more_tries and self.valid == "unknown":
             remark += (

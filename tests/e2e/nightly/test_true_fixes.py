@@ -214,6 +214,8 @@ def test_a_real_failure_gets_an_exact_form_which_replay_and_confirm_use(cli, tmp
     (folder,) = Path("failures").iterdir()
     assert len(read_plan(folder / "exact.json").ops) < len(read_plan(folder / "original.json").ops)
     assert "FAULT" in (folder / "story.txt").read_text()
-    exact, real = cli("replay", folder, "--json").json["forms"]
-    assert (exact["cluster"], exact["outcome"], real["cluster"]) == ("sim", "identical", "local")
+    replayed = cli("replay", folder, "--json")
+    assert [(form["cluster"], form["outcome"]) for form in replayed.json["forms"]] == [("sim", "identical")]
+    assert f"to run the real form: splitbrain replay {folder} --cluster local" in replayed.stderr
+    assert cli("replay", folder, "--cluster", "local", "--tries", 1, "--json").json["cluster"] == "local"
     assert "it recurred on sim" in json.dumps(cli("confirm", "--json").json)

@@ -3,19 +3,20 @@
 import json
 import re
 import shutil
+import signal
 from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.config import Config
+from splitbrain.harness.commands import sweep_display
+from splitbrain.harness.commands.progress import RunProgress
 from splitbrain.harness.nightly import examination, quotas, recheck
 from splitbrain.harness.plan import read as read_plan
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.reproduce import corpus, improvement, replay, trials
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.shrink import cut
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.verdict.signature import Signature
 from tests.support import timed_bugs
 
 pytestmark = pytest.mark.integration
@@ -107,6 +108,32 @@ def test_a_replay_goes_back_to_the_whole_plan_if_an_edit_has_delayed_the_failure
     assert done.json["tries"] == 2
 
 
+def test_an_interrupted_replay_concludes_nothing(cli, monkeypatch):
+    run_dir = failing_run(cli, "--system-option", "forgets_at_s=2", "--time-limit", 4)
+    monkeypatch.setattr(RunProgress, "update", lambda *_: signal.raise_signal(signal.SIGTERM))
+    done = cli("replay", run_dir, "--json")
+    assert done.returncode == 2
+    assert done.json["outcome"] == "interrupted"
+    assert done.json["identical"] is None
+    assert "interrupted in try 1 of 44" in done.stderr
+    assert "not reproduced" not in done.stderr
+
+
+def test_a_sweep_prints_the_timeline_of_the_report(cli):
+    pauses = [
+        PAUSE | {"id": f"p{number}", "start_ms": 300 * number, "stop_ms": 300 * number + 100}
+        for number in range(1, 9)
+    ]
+    Path("pause.json").write_text(json.dumps(pauses))
+    run_dir = failing_run(
+        cli, "--system-option", "forgets_at_s=3", "--time-limit", 5, "--fault-plan", "pause.json"
+    )
+    rows = timeline_in((run_dir / "report.txt").read_text())
+    assert len(rows) > 8
+    signature = Signature.parse(read_results(run_dir).signature)
+    assert timeline_in("\n".join(sweep_display._evidence(run_dir, signature, has_timeline=True))) == rows
+
+
 def suite_with(forgets_at_s):
     options = f"basic_checks = false\nruns = 1\nsystem_options.forgets_at_s = {forgets_at_s}\n"
     Path("splitbrain.toml").write_text(SETTINGS + options)
@@ -164,32 +191,10 @@ def test_a_night_shrinks_from_the_cut_and_shrink_goes_on(cli, inline_workers, mo
     limit_shrinking(attempts=8)
     done = cli("shrink", folder, "--json")
     assert done.json["saved"], done
+    assert "its plan runs first" in done.stderr.splitlines()[1]
     after = corpus.read(folder)
     assert len(after.plan.ops) < len(before.plan.ops)
     assert after.first_plan == before.first_plan
     assert after.failure.by_kind[trials.BEST].reproduced > 0
     assert after.failure.by_kind["cut plan"] == before.failure.by_kind["cut plan"]
     assert cli("replay", folder, "--json").json["outcome"] == "identical"
-
-
-@pytest.mark.parametrize(
-    ("found", "whole_seeds"), [(Evidence(1, 1), 3), (Evidence(1, 5), 15), (Evidence(), 30)]
-)
-def test_whole_seeds_are_enough_for_the_rate_at_which_the_suite_failed(found, whole_seeds):
-    record = corpus.FailureRecord(suite="s", signature="", since="", found_by="", in_suite=found, cut_s=8.0)
-    config = Config(cluster="virtual", time_limit_s=200)
-    saved, whole = trials.Kind("saved", "saved", config, None), trials.Kind("whole", "suite", config, None)
-    short = trials.shortened(whole, record)
-    needed = quotas.needed(record, [saved, short, whole])
-    assert needed["whole"] == whole_seeds
-    assert needed["the first 24 s of whole"] == max(1, 30 - whole_seeds)
-
-
-def test_a_short_seed_keeps_its_first_fault():
-    config = Config(time_limit_s=100, rate_hz=1, faults=("partition",), fault_length_s=20)
-    task = Task(Prepared(config), 1)
-    record = corpus.FailureRecord(suite="s", signature="", since="", found_by="", cut_s=1.0)
-    short = trials.shortened(trials.Kind("whole", "suite", config, lambda *_: task), record)
-    plan = short.task(1, 0, None).plan
-    assert plan.faults[0] == task.draw().faults[0]
-    assert plan.config.time_limit_s < 50
