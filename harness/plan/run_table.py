@@ -195,7 +195,6 @@ BASIC_CHECKS = (
             fault="basic-isolated-leader",
             stop_after_faults=True,
             failovers=6,
-            nodes=(),
             ops_per_failover=30,
             concurrency=25,
             read_percents=(65,),
