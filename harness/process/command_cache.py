@@ -16,9 +16,9 @@ T = TypeVar("T")
 _clear_functions: list[Callable[[], None]] = []
 
 
-def once_per_command(function: Callable[P, T]) -> Callable[P, T]:
-    """Like `functools.cache`, until the next call of `begin_command`."""
-    cached = functools.cache(function)
+def once_per_command(function: Callable[P, T], size: int | None = None) -> Callable[P, T]:
+    """Like `functools.lru_cache`, until the next call of `begin_command`."""
+    cached = functools.lru_cache(size)(function)
     _clear_functions.append(cached.cache_clear)
     return cast("Callable[P, T]", cached)
 

@@ -23,15 +23,18 @@ _CONVERSIONS = ((float, int), (str, int), (str, float), (tuple, list), (list, tu
 
 def sets_attribute(system: System, name: str) -> bool:
     """Return whether an adapter sets an attribute, even to its default."""
-    return any(name in vars(owner) for owner in (system, *type(system).__mro__) if owner is not System)
+    return any(name in vars(owner) for owner in _owners(system))
+
+
+def _owners(system: System) -> list[object]:
+    """Return the adapter and its classes, other than `System`."""
+    return [owner for owner in (system, *type(system).__mro__) if owner is not System]
 
 
 def options_of(system: System) -> dict[str, Any]:
     """Return the public attributes that an adapter defines, and whose values could be written as JSON."""
-    names = [
-        name for name in dir(system) if name[0] != "_" and name != "name" and sets_attribute(system, name)
-    ]
-    return {name: getattr(system, name) for name in names if _is_option(system, name)}
+    names = {name for owner in _owners(system) for name in vars(owner) if name[0] != "_"} - {"name"}
+    return {name: getattr(system, name) for name in sorted(names) if _is_option(system, name)}
 
 
 def _is_option(system: System, name: str) -> bool:

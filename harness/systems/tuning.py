@@ -8,7 +8,9 @@ defaults.
 from __future__ import annotations
 
 import difflib
+import functools
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.harness import systems
@@ -16,8 +18,11 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.options import ON_NODE
+
+DRIVERS_MAX = 16  # that are remembered with their options
 
 
 def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
@@ -49,9 +54,23 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
         name: resolve(name, value, system.tunables[names[name]][0]) for name, value in options.items()
     }
     try:
-        return system.with_options(resolved)
+        return _with_options(system, _Options(repr(resolved), resolved))
     except ValueError as error:
         raise ConfigError(f"--system-option: {error}") from None
+
+
+@dataclass(frozen=True)
+class _Options:
+    """Options as the key of a cache. They are compared as text, since 1, 1.0 and True are equal."""
+
+    text: str
+    values: Mapping[str, Any] = field(compare=False)
+
+
+@functools.partial(once_per_command, size=DRIVERS_MAX)
+def _with_options(system: Driver, options: _Options) -> Driver:
+    """A run asks for its driver about a hundred times, and that of an adapter takes a millisecond to make."""
+    return system.with_options(options.values)
 
 
 def _nests_secret(name: str, value: Any) -> bool:
