@@ -154,6 +154,11 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         """Whether an episode begins although a lasting partition keeps a voter from catching up."""
         return self.revision >= 4
 
+    @property
+    def avoids_idle_work(self) -> bool:
+        """Whether a run on virtual time leaves out the polls and the wake-ups that can show nothing new."""
+        return self.revision >= 4
+
 
 class _StoredSettings(msgspec.Struct):
     """The settings that are actually present in a plan file, before defaults are applied."""

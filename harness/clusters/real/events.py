@@ -45,6 +45,8 @@ from splitbrain.nemesis.target import (
 INTERVAL_S = 0.01
 ROLE_CHANGES_MAX = 1_000
 READ_BYTES_MAX = 1 << 20
+#: Matches the usual words in the log of a node that takes or loses the lead.
+ROLE_WORDS = re.compile(rb"lead|primary|master|follow|\bstep|\bwon\b", re.IGNORECASE)
 
 
 class _LogSample(NamedTuple):
@@ -61,6 +63,7 @@ class EventStream:
     Attributes:
         role_changes: the latest events that begin, confirm or end a leadership, with the time when they were seen.
         has_output: for each node, an event that is set when its log grows.
+        wants_role_words: whether only output with `ROLE_WORDS` sets that event, and the start of a process.
     """
 
     def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
@@ -68,6 +71,7 @@ class EventStream:
         self.output_listeners: list[Callable[[str], None]] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self.has_output = {name: asyncio.Event() for name in nodes}
+        self.wants_role_words = False
         self._snapshot_patterns, self._snapshot_end_patterns = (
             [re.compile(text, re.MULTILINE) for text in texts if len(nodes) > 1]
             for texts in (service.snapshot_patterns, service.snapshot_end_patterns)
@@ -105,6 +109,8 @@ class EventStream:
     def starting(self, node: str) -> None:
         """Note that the rest of a node's log is from a new process."""
         self._translators[node].ended()
+        if self.wants_role_words:  # it may start silently
+            self.has_output[node].set()
         if not self._service.logs_events:
             self.record(node, "started")
 
@@ -138,7 +144,8 @@ class EventStream:
         if len(growth) >= EVENTS_MAX or not (data := _read_from(self._nodes[node].log, size)):
             return False
         growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
-        self.has_output[node].set()
+        if not self.wants_role_words or ROLE_WORDS.search(data):
+            self.has_output[node].set()
         for listener in self.output_listeners:
             listener(node)
         if self._snapshot_patterns:

@@ -86,6 +86,8 @@ class Monitor:
             ignores_startup_output=machines.plan.ignores_startup_output,
         )
         self._polls_are_costly = machines.poll_s_min > 0
+        self._polls_sparingly = machines.plan.config.cluster_kind.is_traced and machines.plan.avoids_idle_work
+        events.wants_role_words = self._polls_sparingly
         self._may_poll = asyncio.Event()
         self._may_poll.set()
         self._log_follower: LogFollower | None = None
@@ -240,12 +242,19 @@ class Monitor:
                 self._confirmed_leaders.add(name)
             else:
                 self._confirmed_leaders.discard(name)
-            if follows_elections and self._now_ns() < 1e9 * plan.config.time_limit_s:
-                await self._poll_timer.wait(name, is_new_leader=status is not None and recorder.is_new)
-                continue
             # Costly polls are frequent only during an election, where a brief leadership would be missed.
             is_stable = self._confirmed_leaders or self.claims.is_leaderless
-            await asyncio.sleep(max(interval_s, self._machines.poll_s_min if is_stable else 0))
+            pause_s = max(interval_s, self._machines.poll_s_min if is_stable else 0)
+            is_prompt = follows_elections and self._now_ns() < 1e9 * plan.config.time_limit_s
+            if is_prompt or self._polls_sparingly:
+                await self._poll_timer.wait(
+                    name,
+                    is_new_leader=status is not None and recorder.is_new,
+                    is_starting=self._polls_sparingly and node.is_up and not node.incarnations[-1].was_ready,
+                    interval_s=0.0 if is_prompt else pause_s,
+                )
+            else:
+                await asyncio.sleep(pause_s)
 
     def _publish_leader(self) -> None:
         """Tell the listeners if the latest polls show a new leader."""
@@ -276,7 +285,8 @@ class Monitor:
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
                     if status is not None:
                         self.answered_polls_s[name].append(at_s)
-                    if self.readiness.may_have_exited(name, status):
+                    # The status of a node that is seldom polled may be from before its crash.
+                    if self.readiness.may_have_exited(name, None if self._polls_sparingly else status):
                         await self._supervisor.is_up(name)  # so that a crash is recorded with its time
                 samples.flush()
                 await asyncio.sleep(SAMPLE_INTERVAL_S)

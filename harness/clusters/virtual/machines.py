@@ -180,9 +180,11 @@ class VirtualMachines(Machines):
             file_times=self._file_times,
             commands=(self._views[name].real_path(commands_directory), commands_directory),
         )
-        host.machine_options = (
-            cpu.tracer_options(self.plan.cpu_model) + ["--hide-kernel"] * self._hides_kernel
-        )
+        host.machine_options = [*cpu.tracer_options(self.plan.cpu_model)]
+        if self._hides_kernel:
+            host.machine_options.append("--hide-kernel")
+        if self.plan.avoids_idle_work:
+            host.machine_options.append("--lazy-go-monitor")
         if name in self.nodes:
             host.exposures = self.nodes[name].faults_at
         self._resources.callback(host.terminate)

@@ -7,6 +7,7 @@
  *   --host NAME ADDRESS SYNC_LATENCY_NS LAST_PID   make the program a host of a virtual cluster
  *   --file-times FILE                              on such a host, keep the times of files in this table
  *   --hide-kernel                                  on such a host, show one kernel and block size on every machine
+ *   --lazy-go-monitor                              let the monitor thread of Go sleep while it has nothing to do
  *   --sites                                        on such a host, report the sites of failpoints
  *   --disk PATH                                    on such a host, report the changes of this directory; repeatable
  *   --commands DIRECTORY                           on such a host, start the commands that are described there
@@ -90,6 +91,9 @@ static char **apply_options(char **words, char **end) {
       words++;
     } else if (end - words > 0 && is_host && strcmp(*words, "--hide-kernel") == 0) {
       hides_kernel = true;
+      words++;
+    } else if (end - words > 0 && strcmp(*words, "--lazy-go-monitor") == 0) {
+      has_lazy_monitor = true;
       words++;
     } else if (end - words > 1 && is_host && strcmp(*words, "--disk") == 0) {
       add_disk_directory(words[1]);

@@ -20,6 +20,7 @@
 
 static struct thread *current;
 static bool may_have_deaths; /* a stopped thread may have been killed */
+static bool is_busy;         /* the last step ended before all threads were blocked */
 static int64_t step_end_ns;
 
 /* A node may have hundreds of threads, and reading the state of each after every switch would dominate. So a thread
@@ -366,7 +367,9 @@ static int64_t earliest_deadline(struct thread **owner) {
   *owner = NULL;
   for (int i = 0; i < thread_count; i++) {
     if (threads[i]->deadline_ns >= earliest_ns || threads[i]->state == READY || threads[i]->state == ZOMBIE) continue;
-    earliest_ns = threads[i]->deadline_ns;
+    int64_t deadline_ns = is_busy ? threads[i]->deadline_ns : deadline_at_leisure_ns(threads[i]);
+    if (deadline_ns >= earliest_ns) continue;
+    earliest_ns = deadline_ns;
     *owner = threads[i];
   }
   return earliest_ns;
@@ -397,6 +400,7 @@ static bool advance(int64_t horizon_ns) {
   continue_suspended();
   if (clocks->now_ns > step_end_ns || reply.unsupported[0] != '\0') {
     reply.deadline_ns = clocks->now_ns;
+    is_busy = true;
     return false;
   }
   if (ready_count() == 0 || draw_choice(POLL_ODDS) == 0) unpark_ready();
@@ -410,6 +414,7 @@ static bool advance(int64_t horizon_ns) {
     if (clocks->now_ns < deadline_ns) clocks->now_ns = deadline_ns;
     expire(owner);
   } else {
+    is_busy = false;
     return false;
   }
   return true;

@@ -2,10 +2,15 @@
 #include "calls.h"
 
 #include <linux/futex.h>
+#include <stdlib.h>
 
 /* Go's monitor thread sleeps for this long in a loop, which would be a third of all calls. It oversleeps instead, as on
  * a busy machine. glibc sleeps with another call. */
 #define GO_MONITOR_NS 20000
+#define IDLE_MONITOR_NS (200 * NS_PER_MS) /* how much longer it may sleep while it has nothing to do */
+#define GO_STUBS_BYTES 4096               /* the calls of Go's runtime are this close to each other */
+
+bool has_lazy_monitor;
 
 /* EINTR, or one of the kernel's internal codes for a call that it may restart. */
 bool is_interruption(int64_t result) { return result == -EINTR || (result <= -512 && result >= -516); }
@@ -79,7 +84,11 @@ void perform_timed(struct thread *thread) {
   if (!call->is_retry) {
     int64_t given_ns = timeout_ns(thread);
     if (given_ns < 0) return;
-    if (given_ns == GO_MONITOR_NS && call->type->number == SYS_nanosleep) given_ns = go_monitor_ns;
+    if (given_ns == GO_MONITOR_NS && call->type->number == SYS_nanosleep) {
+      given_ns = go_monitor_ns;
+      /* Go has the time at the top of its stack, where a C library has a return address. */
+      call->is_lazy_monitor = has_lazy_monitor && arg(thread, 1) == call->regs.rsp;
+    }
     if (given_ns == 0) call->is_poll = call->has_expired = true;
     else if (given_ns != NEVER) set_deadline(thread, find_origin_ns(thread) + given_ns);
   }
@@ -90,6 +99,28 @@ void perform_timed(struct thread *thread) {
   write_time_left(thread, false);
   if (outcome == WAIT_EXPIRED) complete_call(thread, -call->type->timeout_error);
   if (outcome == WAIT_EXPIRED && call->is_poll) count_empty_poll(thread);
+}
+
+/* Whether a thread waits in Go's scheduler, and so keeps no goroutine from running. */
+static bool is_idle_in_go(const struct thread *thread, const struct thread *monitor) {
+  const registers *regs = &thread->call.regs;
+  if (thread->state != PARKED) return false;
+  if (regs->orig_rax == SYS_epoll_pwait) return true;
+  return regs->orig_rax == SYS_futex && llabs((int64_t)(regs->rip - monitor->call.regs.rip)) < GO_STUBS_BYTES;
+}
+
+/* Returns when a thread's timeout expires, on a host that gets its work done within each step.
+ *
+ * Go's monitor takes the processor from a thread that is stuck, for example in a sync. While none is, its wake-ups
+ * achieve nothing, but would be half of all steps. So it then sleeps on. */
+int64_t deadline_at_leisure_ns(const struct thread *thread) {
+  if (!thread->call.is_lazy_monitor || thread->state != PARKED) return thread->deadline_ns;
+  for (int i = 0; i < thread_count; i++) {
+    const struct thread *other = threads[i];
+    if (other == thread || other->pid != thread->pid || other->state == READY) continue;
+    if (!is_idle_in_go(other, thread)) return thread->deadline_ns;
+  }
+  return thread->deadline_ns + IDLE_MONITOR_NS;
 }
 
 void perform_clock_nanosleep(struct thread *thread) {

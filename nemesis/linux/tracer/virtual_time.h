@@ -118,6 +118,7 @@ struct call {
   bool is_poll;                /* its timeout is zero */
   bool has_wall_deadline;      /* its deadline moves when the wall clock is set */
   bool has_expired;            /* its deadline has passed */
+  bool is_lazy_monitor;        /* it is the sleep of Go's monitor thread, which may last longer */
   bool is_woken;               /* by a wake of its futex */
   uint64_t futex;              /* the address at which it waits, or 0 */
   uint64_t done_bytes;         /* that a transfer has moved so far */
@@ -243,6 +244,10 @@ int64_t draw_sync_ns(void);
 pid_t next_virtual_pid(void);
 uint64_t draw_entropy(void);
 bool write_random(pid_t tid, uint64_t address, size_t size);
+
+/* timeouts.c */
+extern bool has_lazy_monitor;
+int64_t deadline_at_leisure_ns(const struct thread *thread);
 
 /* threads.c */
 struct signal_sets {
