@@ -124,7 +124,7 @@ BACKGROUNDS = (
         weight=2,
     ),
     Background(name="removal", suits=_may_remove_absent_node, nodes=(4, 5)),
-    Background(name="partial-partition", suits=_may_lose_quorum, nodes=(3, 3, 5)),
+    Background(name="partial-partition", suits=_may_lose_quorum, nodes=(3, 3, 3, 5)),
     Background(name="absence", suits=_may_lose_quorum, nodes=(5,)),
     Background(
         name="skewed-clocks",

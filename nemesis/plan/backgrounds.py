@@ -13,12 +13,14 @@ from random import Random
 from splitbrain.nemesis.draws import deck, log_uniform, pick, shuffled, uniform
 from splitbrain.nemesis.plan.basic_faults import SYNC_FAILOVER_MS_MAX
 from splitbrain.nemesis.plan.failovers import Step, held_syncs, windows
-from splitbrain.nemesis.plan.faults import Change, ClockSkew, Disk, Membership, Partition
+from splitbrain.nemesis.plan.faults import Aim, Change, ClockSkew, Disk, Membership, Partition
 from splitbrain.nemesis.plan.variants import Nodes
 
 #: A condition of one node lasts for a turn, and moves to another node after a gap.
-TURN, GAP = (1.0, 2.5), (0.3, 1.5)
-SYNC_DELAY = (0.5, 1.5)  # a sync that begins before an election often ends after it
+TURN, GAP = (1.5, 3.0), (0.3, 1.5)
+SYNC_DELAY = (0.7, 2.5)  # a sync that begins before an election often ends after it
+#: A slow leader falls behind its own commits, and the others can still replace it.
+SLOW_AIMS: tuple[Aim, ...] = ("leader", "leader", "named")
 CLOCK_OFFSET = (0.3, 30.0)
 #: The share of each window that a lasting partition takes.
 LASTING_SHARE = (0.5, 0.7)
@@ -44,9 +46,10 @@ def _turns(
 
 def slow_syncs(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
     """Slow down the disk of one node after another. A leader's threads also wait at single syncs."""
+    aims = deck(random, SLOW_AIMS)
     for start_ms, stop_ms, node in _turns(nodes, random, span_ms, failover_ms):
-        delay_ms = min(failover_ms, SYNC_FAILOVER_MS_MAX) * uniform(random, *SYNC_DELAY)
-        yield Step(start_ms, stop_ms, Disk(aim="named", nodes=(node,), sync_delay_ms=round(delay_ms, 1)))
+        delay_ms = min(failover_ms, SYNC_FAILOVER_MS_MAX) * log_uniform(random, *SYNC_DELAY)
+        yield Step(start_ms, stop_ms, Disk(aim=next(aims), nodes=(node,), sync_delay_ms=round(delay_ms, 1)))
     for start_ms, stop_ms in windows(span_ms, failover_ms):
         yield Step(start_ms, stop_ms, *held_syncs(nodes, random, failover_ms))
 
