@@ -121,7 +121,7 @@ BACKGROUNDS = (
     Background(
         name="slow-syncs",
         suits=lambda sweep: sweep.system.persists_data and not sweep.why_not_virtual(),
-        weight=2,
+        weight=3,
     ),
     Background(name="removal", suits=_may_remove_absent_node, nodes=(4, 5)),
     Background(name="partial-partition", suits=_may_lose_quorum, nodes=(3, 3, 3, 5)),

@@ -17,8 +17,8 @@ from splitbrain.nemesis.plan.faults import Aim, Change, ClockSkew, Disk, Members
 from splitbrain.nemesis.plan.variants import Nodes
 
 #: A condition of one node lasts for a turn, and moves to another node after a gap.
-TURN, GAP = (1.5, 3.0), (0.3, 1.5)
-SYNC_DELAY = (0.7, 2.5)  # a sync that begins before an election often ends after it
+TURN, GAP = (1.2, 2.8), (0.3, 1.5)
+SYNC_DELAY = (0.6, 2.0)  # a sync that begins before an election often ends after it
 #: A slow leader falls behind its own commits, and the others can still replace it.
 SLOW_AIMS: tuple[Aim, ...] = ("leader", "leader", "named")
 CLOCK_OFFSET = (0.3, 30.0)

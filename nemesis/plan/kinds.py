@@ -797,7 +797,7 @@ _BASIC_KINDS = (
 #: The conditions under which a sweep runs its scripts.
 _BACKGROUND_KINDS = (
     FaultKind(
-        "background-slow-syncs", "the syncs of one node after another take about as long as a failover",
+        "background-slow-syncs", "the syncs of one node after another take up to two failovers",
         draw_disks, category="disk", draw_steps=backgrounds.slow_syncs,
     ),
     FaultKind(

@@ -4,9 +4,12 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+import splitbrain
 from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.plan.model import REVISION, draw
 from splitbrain.harness.record import files, member_requests, node_events
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
@@ -280,3 +283,14 @@ def test_another_fault_does_not_excuse_a_wiped_node(cli, adapters, name, faults)
     done = cli("run", "--system", f"{adapters}:{name}", "--cluster", "virtual", *options, cwd=adapters.parent)
     assert done.returncode in ((0,) if name == "Replaces" else (1, 2)), done.stdout + done.stderr
     assert "recovery was not tested" not in done.stdout
+
+
+@pytest.mark.parametrize(("revision", "goes_on"), [(REVISION, True), pytest.param(3, False, marks=LONG)])
+def test_episodes_go_on_while_a_voter_stays_away(adapters, revision, goes_on):
+    kinds = ("transfer-interrupted", "background-absence")
+    config = sweep_of(adapters).config.replace(faults=kinds, nodes=5, time_limit_s=12, rate_hz=10)
+    run = splitbrain.run(replace(draw(config, 0), revision=revision))
+    faults = json.loads((run.directory / files.RESULTS).read_text())["fault_events"]
+    (absence,) = (fault for fault in faults if fault["kind"] == "background-absence")
+    transfers_s = [fault["start_s"] for fault in faults if "membership transfer" in fault["description"]]
+    assert (sum(at_s < absence["stop_s"] for at_s in transfers_s) > 1) == goes_on

@@ -73,7 +73,7 @@ def test_a_sweep_has_the_backgrounds_that_its_system_must_bear(name, options, ex
 @pytest.mark.integration
 def test_each_script_soon_meets_each_background_and_each_value():
     sweep = sweep_of("WithSwitch")
-    seeds = [choices for choices in map(sweep.choices, range(220)) if ROWS[choices.kind].has_backgrounds]
+    seeds = [choices for choices in map(sweep.choices, range(300)) if ROWS[choices.kind].has_backgrounds]
     scripts = {choices.kind for choices in seeds} - {"leases"}  # that has only one seed in 54
     met = {(choices.kind, background_in(choices.config)) for choices in seeds}
     assert met >= set(itertools.product(scripts, ("", *ALL)))
@@ -107,7 +107,7 @@ def test_a_node_is_removed_while_it_is_away():
 def test_one_disk_is_slow_at_a_time_and_some_syncs_outlast_a_failover():
     slow = [event for event in plan_of("background-slow-syncs").faults if isinstance(event.fault, Disk)]
     assert all(one.stop_ms < later.start_ms for one, later in itertools.pairwise(slow))
-    assert len({event.fault.nodes for event in slow}) == 5
+    assert {event.fault.aim for event in slow} == {"leader", "named"}
     assert max(event.fault.sync_delay_ms for event in slow) > 500
 
 
