@@ -388,7 +388,8 @@ def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
     system = systems.by_name(config.system)
     adapter_faults = system.service.faults if system.service is not None else {}
     tasks = [adapter_faults[name].task(name) for name in harmless_faults(config)]
-    may_pause = config.cluster_kind.is_traced  # not every cluster on real time can pause a node
+    # Not every cluster on real time can pause a node.
+    may_pause = config.cluster_kind.is_traced and "pause" not in system.inapplicable_faults
     return {
         **supported_kinds(system.unsupported, may_pause=may_pause),
         **maintenance.kinds_of(tasks),

@@ -460,7 +460,6 @@ REPLICATION_ROUND = (
     _virtual_leader_changes(
         name="late-votes",
         title="a candidate gets its votes only after the other nodes have elected a leader",
-        families=("pause",),
         focus=replace(_CUTS, fault="succession-late-vote"),
     ),
     _leader_changes(

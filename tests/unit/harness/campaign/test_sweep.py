@@ -323,6 +323,13 @@ def test_a_sweep_without_seeds_or_that_was_interrupted_is_not_valid():
     assert tally.valid == "invalid"
 
 
+def test_an_invalid_run_is_never_thin():
+    tally = Tally()
+    for result in (Result(1, "invalid", "stats", checks={"stats": "invalid"}), Result(2, "valid")):
+        tally.add(result)
+    assert (tally.thin, tally.has_failure) == (0, True)
+
+
 def test_thin_seeds_do_no_harm_while_they_are_few_and_only_thin():
     thin = Result(1, "unknown", "stats", checks={"stats": "unknown", "harness": "valid"})
     tally = Tally()

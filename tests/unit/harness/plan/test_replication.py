@@ -24,7 +24,7 @@ from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
+from splitbrain.nemesis.plan.faults import Kill, Partition, Pause, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
 
 LEADS = "def leads(self, node): ..."
@@ -472,3 +472,13 @@ def test_a_wrong_option_of_one_node_is_rejected(sweep_of, line, options, message
 def test_scripts_reach_into_the_code_after_an_event_only_under_the_tracer(sweep_of, fault, cluster):
     plan = sweep_of(LEADS, *CHANGES, cluster=cluster, faults=[fault], time_limit_s=36, rate_hz=1).plan(0)
     assert any(event.when and event.when.after for event in plan.faults) == (cluster == "virtual")
+
+
+@pytest.mark.parametrize(
+    ("line", "pauses"), [("", True), ("inapplicable_faults = {'pause': 'it has a watchdog'}", False)]
+)
+def test_votes_come_late_also_where_nodes_may_not_be_paused(sweep_of, line, pauses):
+    sweep = sweep_of(LEADS, line)
+    (kind,) = (kind for kind in kinds_of(sweep) if kind.name == "late-votes")
+    assert not kind.why_skipped
+    assert any(isinstance(event.fault, Pause) for event in sweep.plan(kind.offsets[0]).faults) == pauses
