@@ -1,4 +1,4 @@
-"""Counts the needless disruptions of leadership in a run. Some designs allow each of them.
+"""Counts the needless disruptions of leadership and of replication in a run. Some designs allow each of them.
 
 The *failover time* is how long the system needs to replace a leader. If it is 1 s, n1 leads, and no other fault is
 near:
@@ -8,6 +8,7 @@ near:
       no other node has been elected
     n3 is cut off from 5 s to 10 s, and a leader is elected at 10.3 s     DEPOSED_ON_RETURN
     n1 is cut off from 5 s to 12 s, and still claims to lead at 12 s      KEPT_LEADING
+    n3 installs ten snapshots while only two writes succeed               SNAPSHOT_LOOP
 
 They are only counted, with one exception: four failed transfers without any successful one are a violation.
 A time is *calm* if no fault was active in it that could explain an election or a failed transfer.
@@ -15,13 +16,14 @@ A time is *calm* if no fault was active in it that could explain an election or 
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.member_requests import REQUEST, RESPONSE
-from splitbrain.harness.record.node_events import Leadership, leaderships
+from splitbrain.harness.record.node_events import RESTORED, Leadership, leaderships
 from splitbrain.harness.verdict.exercise import Disruption
 from splitbrain.harness.verdict.healthy_majority import extent_of
 from splitbrain.nemesis.plan.faults import Latency, Partition
@@ -33,6 +35,8 @@ DELAY_SHARE_MAX = 0.35  # a longer delay of messages explains a failed transfer 
 
 #: So many failed transfers in a healthy cluster are no accident, if no accepted one has succeeded.
 IGNORED_TRANSFERS_MIN = 4
+#: A new snapshot needs a new write. So a follower that installs so many, with at most so many writes, repeats one.
+LOOP_INSTALLS, LOOP_WRITES_MAX = 10, 4
 
 
 class _Transfer(NamedTuple):
@@ -51,12 +55,14 @@ class _TransferCounts(NamedTuple):
 class Disruptions:
     """The disruptions of one run. It has none unless the system has a single leader, and `failover_s` is not 0.
 
+    `writes_s` has the times at which writes succeeded.
+
     Attributes:
         counts: how often each kind of disruption happened.
         ignored_transfers: how many transfers failed in a healthy cluster, if that is a violation; else 0.
     """
 
-    def __init__(self, record: RunRecord, failover_s: float) -> None:
+    def __init__(self, record: RunRecord, failover_s: float, writes_s: Sequence[float]) -> None:
         self._record = record
         self._failover_s = failover_s
         self._faults = [fault for fault in record.faults if self._may_disrupt(fault)]
@@ -72,6 +78,8 @@ class Disruptions:
         if not self._leaderships:
             return
 
+        if looping_nodes := self._nodes_in_snapshot_loops(sorted(writes_s)):
+            self.counts[Disruption.SNAPSHOT_LOOP] = len(looping_nodes)
         transfers = self._count_transfers()
         if transfers.failed:
             self.counts[Disruption.FAILED_TRANSFER] = transfers.failed
@@ -86,6 +94,22 @@ class Disruptions:
                 self.counts[Disruption.KEPT_LEADING] += 1
             if self._is_deposed_on_return(fault):
                 self.counts[Disruption.DEPOSED_ON_RETURN] += 1
+
+    def _nodes_in_snapshot_loops(self, writes_s: Sequence[float]) -> set[str]:
+        """Return the nodes that installed the same snapshot again and again, without a restart in between."""
+        looping = set()
+        installs_s: defaultdict[str, list[float]] = defaultdict(list)  # since each node's last start
+        for at_s, node, event, _ in self._record.events:
+            if event == "started":
+                installs_s[node].clear()
+            if event != RESTORED:
+                continue
+            installs_s[node].append(at_s)
+            if len(installs_s[node]) >= LOOP_INSTALLS:
+                first_s = installs_s[node][-LOOP_INSTALLS]
+                if bisect_right(writes_s, at_s) - bisect_left(writes_s, first_s) <= LOOP_WRITES_MAX:
+                    looping.add(node)
+        return looping
 
     def _may_disrupt(self, fault: FaultRecord) -> bool:
         """Return whether a fault could explain an election or a failed transfer."""

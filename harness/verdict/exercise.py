@@ -41,11 +41,12 @@ FIXED_PRIMARY_NOTE = (
 
 
 class Disruption(StrEnum):
-    """A needless disturbance of leadership; see `harness.verdict.disruptions`."""
+    """A needless disturbance of leadership or replication; see `harness.verdict.disruptions`."""
 
     FAILED_TRANSFER = "failed-transfers"
     DEPOSED_ON_RETURN = "leaders-deposed-on-return"
     KEPT_LEADING = "cut-off-leaders-kept"
+    SNAPSHOT_LOOP = "snapshot-loops"
 
 
 class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):

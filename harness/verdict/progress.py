@@ -57,6 +57,7 @@ _DISRUPTIONS = {
     Disruption.FAILED_TRANSFER: ("{} of leadership failed in a healthy cluster", "transfer"),
     Disruption.DEPOSED_ON_RETURN: ("a returning node deposed {}", "leader"),
     Disruption.KEPT_LEADING: ("{} did not step down while cut off", "leader"),
+    Disruption.SNAPSHOT_LOOP: ("{} installed the same snapshot again and again", "follower"),
 }
 
 
@@ -102,8 +103,10 @@ class Progress:
 
     @cached_property
     def disruptions(self) -> Disruptions:
-        """The needless changes of leader, and the failed transfers of leadership."""
-        return Disruptions(self._record, self._config.failover_s or 0.0)
+        """The needless changes of leader, the failed transfers of leadership, and the repeated snapshots."""
+        writes = [request for request in self._requests if request.kind == "update" and request.served_by]
+        writes_s = [write.end_ns / 1e9 for write in writes]
+        return Disruptions(self._record, self._config.failover_s or 0.0, writes_s)
 
     def check(self) -> tuple[Check, ...]:
         """Return the check `liveness`, if progress was lacking or the run had the phase of `--liveness`; else ()."""

@@ -222,6 +222,20 @@ def test_needless_changes_of_leader_are_counted():
     assert kept.disruptions.counts == {"cut-off-leaders-kept": 1}
 
 
+@pytest.mark.parametrize(
+    ("installs", "pause_s", "restarts", "is_loop"),
+    [(16, 0.01, False, True), (9, 0.01, False, False), (16, 1.0, False, False), (16, 0.01, True, False)],
+)
+def test_a_follower_that_repeats_a_snapshot_is_only_noted(installs, pause_s, restarts, is_loop):
+    events = [NodeEvent(5 + number * pause_s, "n3", "restored") for number in range(installs)]
+    if restarts:
+        events.append(NodeEvent(5 + 7.5 * pause_s, "n3", "started"))
+    found = progress(lambda *_: False, events=events)
+    lines = list(pass_lines(Exercise(disruptions=found.disruptions.counts)))
+    assert ("note: 1 follower installed the same snapshot again and again" in lines) == is_loop
+    assert found.check() == ()
+
+
 def test_a_night_compares_its_longest_stall_with_earlier_ones(tmp_path):
     stalled = Exercise(load_s=40, longest_stall=progress(outage).longest)
     for day, exercised in enumerate([{}, Exercise(load_s=40), stalled]):
