@@ -155,6 +155,11 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         return self.revision >= 4
 
     @property
+    def maps_leaders(self) -> bool:
+        """Whether the current leader stands for `FaultEvent.leader`, although the plan is no replay."""
+        return self.revision >= 4 and not self.is_replay
+
+    @property
     def avoids_idle_work(self) -> bool:
         """Whether a run on virtual time leaves out the polls and the wake-ups that can show nothing new."""
         return self.revision >= 4

@@ -100,10 +100,17 @@ def performed(plan: Plan, run_dir: Path, history: Sequence[Op] | None = None) ->
                 event,
                 start_ms=start_ms,
                 stop_ms=max(stop_ms, start_ms + 1),
-                leader=record.leader if has_leader else None,
+                leader=_leader_of(plan, event, record) if has_leader else None,
             )
         )
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)
+
+
+def _leader_of(plan: Plan, event: FaultEvent, record: StoredFault) -> str | None:
+    """Return the node that stands for the leader among the targets of a planned fault."""
+    if plan.maps_leaders and event.leader is not None:
+        return event.leader
+    return record.leader
 
 
 def _recording(
@@ -163,7 +170,10 @@ def _injected(
             if record.id in triggered and record.requested_ms is not None:
                 start_ms, stop_ms = record.requested_ms
                 yield replace(
-                    event, start_ms=start_ms, stop_ms=max(stop_ms, start_ms + 1), leader=record.leader
+                    event,
+                    start_ms=start_ms,
+                    stop_ms=max(stop_ms, start_ms + 1),
+                    leader=_leader_of(plan, event, record),
                 )
         elif record.start_s is not None:
             start_ms, stop_ms = round(1000 * record.start_s), round(1000 * (record.stop_s or record.start_s))
@@ -173,7 +183,7 @@ def _injected(
                 start_ms=start_ms,
                 stop_ms=max(stop_ms, start_ms + 1),
                 when=None,
-                leader=record.leader,
+                leader=_leader_of(plan, event, record),
                 failover_ms=_failover_ms(record, leaderships),
             )
 

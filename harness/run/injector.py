@@ -108,7 +108,7 @@ class Injector:
         roles: the role of each node, such as "api" or "db", if the system is an application with several roles.
         covered_sites: see `Config.covered_sites`.
         follows_elections: see `Plan`. Faults are then armed with the last known leader, without a poll for each.
-        has_deadlines: see `Plan`.
+        has_deadlines, maps_leaders: see `Plan`.
 
     Attributes:
         nemesis: applies the faults to the cluster.
@@ -135,7 +135,9 @@ class Injector:
         covered_sites: str = "",
         follows_elections: bool = False,
         has_deadlines: bool = False,
+        maps_leaders: bool = False,
     ) -> None:
+        self._maps_leaders = maps_leaders
         self._is_paced, self._has_deadlines = is_paced, has_deadlines
         self._node_roles = roles or {}  # of an application; unrelated to `Roles`, which is about who leads
         self.kills: list[NodeEvent] = []
@@ -330,6 +332,9 @@ class Injector:
 
     async def start(self, record: FaultRecord) -> None:
         """Inject a fault, or arm it."""
+        if self._maps_leaders and record.event.leader is not None:
+            leader = self._leader or await self._cluster.leader()
+            record.event = self._replay_targets.aim(record.event, leader)
         now_ms = round(self._now_ms())
         record.leader, record.requested_ms = self._leader, (now_ms, max(now_ms, record.event.stop_ms))
         if record.event.when is not None:  # a reactive fault; `when` is its trigger

@@ -118,6 +118,7 @@ def run(
         covered_sites=plan.config.covered_sites,
         follows_elections=plan.follows_elections,
         has_deadlines=plan.has_deadlines,
+        maps_leaders=plan.maps_leaders,
     )
     load = load_source(live, plan)
     record = RunRecord(
