@@ -96,8 +96,9 @@ class Campaign:
         idle: Callable[[], None] = lambda: None,
         only_check: str = "",
         on_stored: OnStored = lambda _result: None,
+        keeps: Callable[[Result], bool] = lambda _result: True,
     ) -> Generator[Result, None, None]:
-        """Run the remaining basic checks, or only one, and the seeds. Count the results and yield them."""
+        """Run the remaining basic checks, or only one, and the seeds. Count and yield the results that it `keeps`."""
         checks = [
             task for task in self.tally.checklist.open(self.task) if only_check in ("", task.basic_check)
         ]
@@ -107,7 +108,8 @@ class Campaign:
         ) as results:
             for result in results:
                 self._budget.observe(result)
-                yield self.add(result)
+                if keeps(result):
+                    yield self.add(result)
 
     def add(self, result: Result) -> Result:
         """Count a result, and return it with only those features that no earlier seed reached."""

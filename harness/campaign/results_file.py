@@ -45,7 +45,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         until_s: the time limit, which starts anew on resuming; None for no limit. Unset in files of version 0.1.0.
         code_version: a digest of the tested code; None in files up to version 0.5.0.
         explicit: the names of the settings that the user set, also if `stated` is None; empty up to version 0.6.0.
-        needs_calibration: the recovery times are yet to be measured, after the first basic check.
+        needs_calibration: the system is yet to be measured, after the first basic check.
         basic_checks: the results of the basic checks that have no line.
         accept: the signatures and the settings files of `--accept`. The results are stored as they were before it.
         fit: None in files up to version 0.9.0.

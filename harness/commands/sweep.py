@@ -42,7 +42,7 @@ from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task, result_of
 from splitbrain.harness.subjects.cluster import measurement_as_task
 from splitbrain.harness.subjects.code_version import PlanCode
-from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
+from splitbrain.harness.subjects.prepare import Prepared, Times, Variation, prepare
 from splitbrain.harness.verdict.checks import Check
 
 EXAMPLES = """\
@@ -302,19 +302,29 @@ def _open_results_file(
     variation: Variation = "swarm" if args.swarm else "none" if args.as_stated else "search"
     # A measurement can take minutes, so the first basic check comes before it.
     prepared = prepare(resolved, "campaign", variation=variation, times="declared", log=lambda _note: None)
-    needs_calibration = None in (prepared.config.failover_s, prepared.config.restart_s) and bool(
-        prepared.basic_checks()
-    )
+    # On virtual time, that check may also make it needless.
+    may_wait = not _has_times(prepared.config) or prepared.config.cluster_kind.is_traced
+    needs_calibration = may_wait and bool(prepared.basic_checks())
     if not needs_calibration:
         prepared = _calibrate(resolved, variation, console, on_crash, is_verbose=args.verbose)
     header = replace(Header.of(prepared, first, last, until_s), needs_calibration=needs_calibration)
     return results_file.create(Path(config.store), _validated(header))
 
 
+def _has_times(config: Config) -> bool:
+    return None not in (config.failover_s, config.restart_s)
+
+
 def _calibrate(
-    resolved: Resolved, variation: Variation, console: Console, on_crash: OnCrash, *, is_verbose: bool
+    resolved: Resolved,
+    variation: Variation,
+    console: Console,
+    on_crash: OnCrash,
+    times: Times = "measured",
+    *,
+    is_verbose: bool,
 ) -> Prepared:
-    prepared = prepare(resolved, "campaign", variation=variation, on_crash=on_crash)
+    prepared = prepare(resolved, "campaign", variation=variation, times=times, on_crash=on_crash)
     if is_verbose:
         console.print_plain(*prepared.source_lines())
     return prepared
@@ -406,7 +416,7 @@ class _Sweep:
         self._campaign.tally.stored -= 1
         return replace(result, run_dir=None)
 
-    def run(self, calibrate: Callable[[], Prepared], *, has_spare_core: bool) -> None:
+    def run(self, calibrate: Callable[[Times], Prepared], *, has_spare_core: bool) -> None:
         """Run the first basic check, the calibration, and then the other checks and the seeds."""
         header, tally = self._file.header, self._campaign.tally
         done = {result.seed for result in self._file.done if not result.basic_check}
@@ -427,29 +437,53 @@ class _Sweep:
             tally.is_interrupted = isinstance(error, CutShort)  # a resumed sweep would fail to measure again
             self.display.progress.announce(str(error))
 
-    def _check_and_calibrate(self, calibrate: Callable[[], Prepared], *, has_spare_core: bool) -> None:
-        """With a spare core, this process calibrates while a worker runs the first check."""
+    def _check_and_calibrate(self, calibrate: Callable[[Times], Prepared], *, has_spare_core: bool) -> None:
+        """With a spare core, this process measures the recovery times while a worker runs the first check.
+
+        If they are given, that check usually shows all that a further cluster would.
+        """
+        prepared = self._file.header.prepared
         calibrated: Future[Prepared] = Future()
+        times: Times = "measured"
+
+        def is_conclusive(check: Result) -> bool:
+            """An unknown may be due to settings that are not fitted yet. The check is then repeated later."""
+            nonlocal times
+            is_whole_pass = check.valid == "valid" and not check.cut
+            if is_whole_pass and prepared.needs_no_measurement(check.exercise, check.latency_ms):
+                times = "declared"
+            elif check.valid != "valid" and not check.is_failure and not check.checker_error:
+                if check.run_dir:
+                    store.discard(Path(check.run_dir))
+                return False
+            return True
 
         def calibrate_once() -> None:
             if calibrated.done():
                 return
             try:
-                calibrated.set_result(calibrate())
+                calibrated.set_result(calibrate(times))
             except Interrupted:
                 raise KeyboardInterrupt from None
             except SplitbrainError as error:  # raised below, after the result of the check has been recorded
                 calibrated.set_exception(error)
 
-        self._run((), NO_FAULTS_CHECK, calibrate_once if has_spare_core else None)
+        if _has_times(prepared.config):
+            self._run((), NO_FAULTS_CHECK, keeps=is_conclusive)
+        else:
+            self._run((), NO_FAULTS_CHECK, calibrate_once if has_spare_core else None)
         if not (self._campaign.stops_at_failure or self._campaign.tally.checker_error):
             calibrate_once()
-            prepared = calibrated.result()
-            self._file.update_header(config=prepared.config, fit=prepared.fit, needs_calibration=False)
+            fitted = calibrated.result()
+            self._file.update_header(config=fitted.config, fit=fitted.fit, needs_calibration=False)
             self._campaign.task = replace(self._campaign.task, prepared=self._file.header.prepared)
 
     def _run(
-        self, seeds: Iterable[int], only_check: str = "", idle: Callable[[], None] | None = None
+        self,
+        seeds: Iterable[int],
+        only_check: str = "",
+        idle: Callable[[], None] | None = None,
+        keeps: Callable[[Result], bool] = lambda _result: True,
     ) -> None:
         display = self.display
         results = self._campaign.run(
@@ -457,6 +491,7 @@ class _Sweep:
             self._workers,
             idle=idle or display.refresh,
             only_check=only_check,
+            keeps=keeps,
             on_stored=lambda result: display.announce(self._accepted.counted(result)),
         )
         with display.progress, contextlib.closing(results):

@@ -28,6 +28,7 @@ from splitbrain.harness.config.obstacles import (
     omit,
 )
 from splitbrain.harness.config.requirements import fault_kinds
+from splitbrain.harness.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.errors import (
     JSON_VALID,
     DisagreementError,
@@ -237,6 +238,8 @@ def _result_of_task(plan: Plan, execution: Execution, task: Task) -> Result:
     result = _with_kinds(_with_command(summarize(execution), execution.plan, task), task)
     if task.deadline and BUDGET_CHECK in execution.results.checks:
         result = replace(result, cut=_when_cut(execution.plan), is_unreached=_is_unreached(result, task))
+    if task.basic_check == NO_FAULTS_CHECK:
+        result = replace(result, latency_ms=execution.results.latency_ms)
     if not result.is_failure:
         return result
     ops = read_history(execution.run_dir / files.HISTORY).lines

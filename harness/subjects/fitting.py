@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -35,7 +35,7 @@ from splitbrain.harness.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
+from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
 from splitbrain.nemesis.plan.faults import Degrading, Partition, Pause, Slow
 from splitbrain.nemesis.plan.kinds import KINDS, UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
@@ -258,6 +258,19 @@ def _observe_healthy_cluster(choices: Choices, log: Log, *, is_campaign: bool) -
         _limit_to_capacity(choices, measured, log)
         if seeks_leader:
             choices.propose(MEASURED, leaderless=measured.all_lead)
+
+
+def needs_no_measurement(config: Config, figures: Exercise | None, latency_ms: Mapping[str, float]) -> bool:
+    """Whether a pass without faults has shown that `_observe_healthy_cluster` would change nothing.
+
+    Even with one operation after another, such a system would keep up with any rate that a measurement could propose.
+    """
+    if figures is None or not latency_ms:
+        return False
+    if has_leader(config) and figures.leader_changes is None:  # all nodes claimed to lead
+        return False
+    is_quick = latency_ms["p90"] <= 1000 / (RATE_SHARE * config.rate_hz)
+    return is_quick and latency_ms["max"] <= config.op_timeout_ms
 
 
 def _seeks_capacity(config: Config, explicit: Collection[str]) -> bool:

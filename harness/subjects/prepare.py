@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.plan.run_kinds import RunKind
     from splitbrain.harness.plan.sweep import Sweep
     from splitbrain.harness.run.execute import Execution
+    from splitbrain.harness.verdict.exercise import Exercise
 
 #: A run must meet the requirements on faults alone, and a campaign with all its seeds together. A draft leaves them
 #: undecided, because its caller may still edit the plan.
@@ -113,6 +114,12 @@ class Prepared(msgspec.Struct, frozen=True):
 
         check = self._limited(configure_check(self.sweep(), name, seed))
         return Prepared(check.config, self.explicit, fit=Fit(check.reasons), kind=name)
+
+    def needs_no_measurement(self, figures: Exercise | None, latency_ms: Mapping[str, float]) -> bool:
+        """Whether a pass without faults, with these results, has shown that the declared times and the defaults fit."""
+        from splitbrain.harness.subjects import fitting  # noqa: PLC0415 - see the module
+
+        return fitting.needs_no_measurement(self.config, figures, latency_ms)
 
     def config_of(self, seed: int) -> Config:
         """Return the settings of a seed."""

@@ -4,14 +4,23 @@ import json
 import shutil
 import tempfile
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+import splitbrain
 from splitbrain.harness.clusters.virtual.file_view import FileView
+from splitbrain.harness.config.situations import NO_FAULTS_CHECK
+from splitbrain.harness.record.performed import performed
+from splitbrain.harness.record.results import read_results
+from splitbrain.harness.run import calibration
+from splitbrain.harness.subjects.prepare import Prepared
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 
 ADAPTER = """
+import time
+
 from adapter import RaftKv
 
 class Logged(RaftKv):
@@ -37,6 +46,16 @@ class DiesEarly(Logged):
 
 class DiesEarlyUnmeasured(DiesEarly):
     failover_s = restart_s = None
+
+class AllLead(RaftKv):
+    def leads(self, node):
+        self._status(node, "S")
+        return True
+
+class Sluggish(RaftKv):
+    def read(self, db, key):
+        time.sleep(1.2)
+        return super().read(db, key)
 
 class NoProgram(RaftKv):
     def start(self, node):
@@ -73,6 +92,39 @@ def test_a_restart_without_the_launcher_sees_what_the_first_start_saw(run, proje
     (project / "kill.json").write_text(json.dumps([KILL]))
     run("Logged", "--fault-plan", "kill.json", "--time-limit", 1)
     assert (project / "store/latest/nodes/n1.log").read_text().count("hello world\n") == 2
+
+
+@pytest.mark.parametrize("recorded", ["n1", "n2"])
+def test_the_current_leader_takes_the_place_of_a_fault_plans_leader(run, project, recorded):
+    kill = KILL | {"leader": recorded, "fault": KILL["fault"] | {"nodes": [recorded]}}
+    (project / "kill.json").write_text(json.dumps([kill]))
+    run("RaftKv", "--fault-plan", "kill.json", "--time-limit", 1)
+    run_dir = project / "store/latest"
+    (fault,) = read_results(run_dir).fault_events
+    assert fault.hit_leader
+    (replayed,) = performed(splitbrain.read_plan(run_dir / "plan.json"), run_dir).faults
+    assert replayed.fault.nodes == (replayed.leader,)
+
+
+@pytest.mark.parametrize(
+    ("adapter", "measurements"),
+    [
+        ("RaftKv", 0),
+        pytest.param("AllLead", 1, marks=pytest.mark.long),
+        pytest.param("Sluggish", 1, marks=pytest.mark.long),
+    ],
+)
+@pytest.mark.usefixtures("inline_workers")
+def test_a_sweep_with_given_times_measures_only_if_its_first_check_leaves_doubt(
+    cli, project, monkeypatch, adapter, measurements
+):
+    measure = mock.Mock(wraps=calibration.measure)
+    monkeypatch.setattr(calibration, "measure", measure)
+    monkeypatch.setattr(Prepared, "basic_checks", lambda _: {NO_FAULTS_CHECK: ""})
+    system = ("--cluster", "virtual", "--system", f"db.py:{adapter}", "--time-limit", 1)
+    done = cli("sweep", *system, "--seeds", 1, "--jobs", 1, "--json", cwd=project)
+    assert [check["status"] for check in done.json["basic_checks"]] == ["passed"]
+    assert measure.call_count == measurements
 
 
 def test_a_program_that_cannot_be_executed_is_named(run, project):

@@ -55,3 +55,22 @@ def test_only_output_at_an_election_makes_the_polls_rare(is_stored_plan, expecte
         return pauses_s
 
     assert sim_loop.run(poll(), sim_loop.SimLoop()) == [expected_s, 2 * POLLS_PER_FAILOVER]
+
+
+@pytest.mark.parametrize(
+    ("is_starting", "output_s", "expected_s"), [(False, None, 2.0), (True, None, 0.5), (False, 0.25, 0.25)]
+)
+def test_a_rare_poll_comes_at_once_after_output_and_soon_after_a_start(is_starting, output_s, expected_s):
+    async def poll():
+        loop, has_output = asyncio.get_running_loop(), asyncio.Event()
+        timer = PollTimer({"n1": has_output}, 0.5, ignores_startup_output=False)
+        await asyncio.sleep(10)
+        has_output.set()
+        await timer.wait("n1", is_new_leader=True, interval_s=0.5)
+        start_s = loop.time()
+        if output_s:
+            loop.call_later(output_s, has_output.set)
+        await timer.wait("n1", is_new_leader=False, is_starting=is_starting, interval_s=0.5)
+        return loop.time() - start_s
+
+    assert sim_loop.run(poll(), sim_loop.SimLoop()) == expected_s
