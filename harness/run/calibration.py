@@ -143,6 +143,7 @@ def measure(
             raise CrashInMeasurementError(
                 f"a node exited while {adapter.name} was measured, in the run {calibration.run_dir}: {crashes[0]}",
                 execution,
+                follows_total_outage=calibration.had_total_outage,
             )
         if calibration.failure:
             present(calibration.seal())  # `seal` writes the results and the report of the stored run
@@ -181,6 +182,7 @@ class _Calibration:
     ) -> None:
         self.capacity: Capacity | None = None
         self.may_restart = True
+        self.had_total_outage = False
         self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
         self.failure, self.lacks_failover = "", False
         self.run_dir = store.create(Path(plan.config.store), plan)
@@ -420,6 +422,7 @@ class _Calibration:
         killed_ns = cluster.now_ns()
         if not self._components.system.survives_total_outage:
             return await self._rejoin_s(cluster.nodes[-1]) if len(cluster.nodes) > 1 else 0.0
+        self.had_total_outage = True
         await asyncio.gather(*map(cluster.kill, cluster.nodes))
         await asyncio.gather(*map(cluster.start, cluster.nodes))
         self._note_fault(Kill(aim="named", nodes=tuple(cluster.nodes)), "kill all nodes", killed_ns)

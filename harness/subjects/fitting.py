@@ -36,6 +36,8 @@ from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
+from splitbrain.harness.verdict.hints import OPERATOR_HINT
+from splitbrain.nemesis.plan.designs import PARTIAL_OUTAGES
 from splitbrain.nemesis.plan.faults import Degrading, Partition, Pause, Slow
 from splitbrain.nemesis.plan.kinds import KINDS, UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
@@ -107,15 +109,24 @@ def scale_to_times(choices: Choices) -> dict[str, Any]:
 
 def _may_restart(config: Config) -> bool:
     """Whether a fault may restart a node. In an application any may, since a service exits if it lacks another."""
+    return profile_of(config).has_dependent_roles or bool(_restarting_kinds(config))
+
+
+def _keeps_a_node_up(config: Config) -> bool:
+    return config.nodes > 1 and _restarting_kinds(config).issubset(PARTIAL_OUTAGES)
+
+
+def _restarting_kinds(config: Config) -> set[str]:
+    """Return the base names of the kinds of fault that may restart a node."""
     catalogue, service = plans.catalogue_of(config), system_of(config).service
     harmless = ("network",) if service is not None and service.clock_exit_message else ("network", "clock")
-    kinds = (kind(name, catalogue) for name in _all_kinds(config))
-    return profile_of(config).has_dependent_roles or not all(
-        fault.draw_steps is None
-        and fault.base_name in KINDS
-        and (fault.category in harmless or fault.base_name.startswith(("pause", "slow")))
-        for fault in kinds
-    )
+    restarting = set()
+    for name in _all_kinds(config):
+        fault = kind(name, catalogue)
+        is_plain = fault.draw_steps is None and fault.base_name in KINDS
+        if not (is_plain and (fault.category in harmless or fault.base_name.startswith(("pause", "slow")))):
+            restarting.add(fault.base_name)
+    return restarting
 
 
 def _derived_settings(config: Config, timing: Timing) -> dict[str, Any]:
@@ -206,6 +217,7 @@ def propose_measurements(
     """Measure the capacity, and the times that the faults need and the settings lack. This may start a cluster.
 
     If a node exits, `on_crash` receives that run, and the restart time stays unmeasured. Without it, this raises.
+    An exit after the restart of all nodes is only a warning if the chosen faults never stop all nodes.
     """
     if not _can_measure(choices.config):
         return
@@ -214,10 +226,13 @@ def propose_measurements(
     try:
         _propose_measured(choices, log, is_campaign=is_campaign)
     except CrashInMeasurementError as crash:
-        if on_crash is None:
+        if crash.follows_total_outage and _keeps_a_node_up(choices.config):
+            log(f"warning: {crash}; {OPERATOR_HINT}")
+        elif on_crash is None:
             raise
-        on_crash(crash.execution)
-        if _all_kinds(choices.config):  # the user may have accepted that crash, and its campaign goes on
+        else:
+            on_crash(crash.execution)  # the user may have accepted that crash, and its campaign goes on
+        if _all_kinds(choices.config):
             _complete(choices, "a node exited in the measurement", restart_s=0.0)
             if choices.config.failover_s is None:
                 _propose_measured(choices, log, is_campaign=is_campaign)

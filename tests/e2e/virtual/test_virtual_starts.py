@@ -41,6 +41,14 @@ class DiesAtRestart(Logged):
 class NeverRestarts(DiesAtRestart):
     script = 'if [ -e log ]; then echo cannot recover; exit 1; fi'
 
+class NeedsOperator(RaftKv):
+    failover_s = restart_s = None
+
+    def start(self, node):
+        has_peer = " || ".join(f"(: </dev/tcp/{address}/{self.port})" for address in node.nodes.values())
+        script = f'if [ -e log ] && ! ({has_peer}); then echo no peer to join; exit 1; fi; exec "$@"'
+        return ["bash", "-c", script, "bash", *super().start(node)]
+
 class DiesEarly(Logged):
     script = '(sleep 1; echo disk is gone; echo; echo; kill -ABRT $$) & :'
 
@@ -160,6 +168,15 @@ def test_a_node_that_dies_in_the_measurement_fails_the_run(run):
     assert done.json["signature"] == "harness: crash: cannot recover (DiesAtRestart)"
     assert "n1 could not restart" in done.stderr
     assert "did not fail over" not in done.stderr
+
+
+@pytest.mark.parametrize("command", [("run",), ("sweep", "--as-stated", "--seeds", 1, "--jobs", 1)])
+def test_an_exit_after_a_total_outage_that_no_fault_causes_is_only_a_warning(cli, project, command):
+    system = ("--cluster", "virtual", "--nodes", 3, "--system", "db.py:NeedsOperator", "--failover", 1)
+    done = cli(*command, *system, "--fault", "kill-leader", "--time-limit", 8, "--rate", 5, cwd=project)
+    assert done.returncode == 0, done
+    assert "no peer to join" in done.stderr
+    assert "total_outage_needs_operator" in done.stderr
 
 
 def test_a_sweep_counts_a_measurement_in_which_nodes_exit(cli, project):
