@@ -141,13 +141,13 @@ class Campaign:
 
     def _seed_tasks(self, seeds: Iterable[int]) -> Iterator[Task]:
         for number, seed in enumerate(seeds):
-            is_required = number == 0 and self.until_s != 0
+            is_first = number == 0 and self.until_s != 0
             if self._is_stopped:
                 return
             # A resumed sweep first tries again.
             if number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile():
                 return
-            if not (is_required or self._has_time):
+            if not (is_first or self._has_time):
                 return
             task = replace(
                 self.task,
@@ -155,8 +155,10 @@ class Campaign:
                 keep=self.task.keep and self.tally.stored < STORED_MAX,
                 covered_sites=self.tally.sites.covered(),
             )
-            if not (is_required or self._budget.left_s > QUICK_S or self._budget.fits(task)):
+            if not (is_first or self._budget.left_s > QUICK_S or self._budget.fits(task)):
                 return
+            # A resumed sweep has its verdict, so no seed of a given length may outlast the budget.
+            is_required = is_first and not (task.has_given_length and self.tally.seeds)
             yield self._budget.fitted(
                 task, is_required=is_required, required_faults=self.tally.required_faults
             )

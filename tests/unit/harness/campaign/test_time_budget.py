@@ -103,6 +103,20 @@ def test_the_first_seed_of_a_sweep_keeps_a_given_length(clock):
     assert deadlines[1].is_required is False
 
 
+def test_a_resumed_sweep_that_has_a_seed_keeps_its_budget(clock):
+    deadlines = []
+
+    def work(run):
+        deadlines.append(run.deadline)
+        return passed(run)
+
+    given = Task(Prepared(CONFIG, ("time_limit_s",)), 0)
+    campaign = Campaign(given, until_s=5)
+    campaign.add(passed(given))
+    list(campaign.run([1], work=work))
+    assert deadlines == [(time_budget.QUICK_S, False, ())]
+
+
 def test_the_first_seed_of_a_night_keeps_a_given_length(tmp_path, clock):
     campaign = SuiteCampaign(Suite("db", 1.0, CONFIG, ("time_limit_s",)))
     ((_, run),) = schedule.fresh_seeds([campaign], 1, -math.inf, None, Backlog(tmp_path), TimeBudget(1))
