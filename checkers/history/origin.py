@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 if TYPE_CHECKING:
     from splitbrain.checkers.history import History, ModelTerms, Op
@@ -12,6 +12,34 @@ if TYPE_CHECKING:
 
 #: Takes the index and the type of an event, and names its location in the file if it can.
 Locator = Callable[[int, str], str | None]
+
+
+class RowWrite(NamedTuple):
+    """A write in a log of statements. `last_index` is that of the last event of its transaction."""
+
+    last_index: int
+    key: Any
+    value: Any
+
+
+class StatementFacts(NamedTuple):
+    """What a log of statements shows, and the steps of its transactions cannot say.
+
+    Attributes:
+        surplus_inserts: inserts of one key that cannot all have committed, although they did.
+        unseparated_inserts: an insert, after the write before it, if real time puts no delete between the two.
+        suspect_inserts: the inserts that meet a row, if transactions commit in the order of their ends. Like the
+            former two, these need ``--assume unique-inserts``.
+        uncertain_updates: the updates without a count of rows that may have found no row.
+    """
+
+    surplus_inserts: Sequence[RowWrite] = ()
+    unseparated_inserts: Sequence[RowWrite] = ()
+    suspect_inserts: Sequence[RowWrite] = ()
+    uncertain_updates: Sequence[RowWrite] = ()
+
+
+NO_FACTS = StatementFacts()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,8 +54,7 @@ class Origin:
         is_provisional: whether the input was read for a user-defined model that has yet to be observed.
         may_be_run: whether a splitbrain run may have written the input; see `recorded_events`.
         has_statements: whether the transactions were made from a log of statements.
-        surplus_inserts: inserts of one key that cannot all have committed, although they did; each as that key and
-            the index at which its transaction ends. Only ``--assume unique-inserts`` makes any.
+        statement_facts: what those statements show, beyond the steps of their transactions.
         clients: for converted statements, the client of each event, by its index. Its process is not enough to group
             them, since that changes after an unknown outcome.
         unread_files: an assumption for each further file of the run that was not read.
@@ -40,7 +67,7 @@ class Origin:
     is_provisional: bool = False
     may_be_run: bool = False
     has_statements: bool = False
-    surplus_inserts: tuple[tuple[Any, int], ...] = ()
+    statement_facts: StatementFacts = NO_FACTS
     clients: Sequence[Hashable] = ()
     unread_files: tuple[Assumption, ...] = ()
 

@@ -299,11 +299,15 @@ def scan_of(
     return _cut_to_result(scan, bounds)
 
 
-def listed_items(result: Any) -> list[tuple[Any, Hashable]]:
-    """Return the keys and values in a result, whether the keys are integers or strings; none if it is malformed."""
+def listed_items(result: Any, keys: Any = None) -> list[tuple[Any, Hashable]]:
+    """Return the keys and values in a result, whether the keys are integers or strings; none if it is malformed.
+
+    `keys` are those that the scan asked for, if it named them.
+    """
+    bounds = None if keys is None else {"keys": keys}
     for has_integers in (True, False):
         with suppress(HistoryError):
-            scan = scan_of(SCAN, key=None, argument=None, result=result, has_integers=has_integers)
+            scan = scan_of(SCAN, key=None, argument=bounds, result=result, has_integers=has_integers)
             return list(scan.listed.items())
     return []
 

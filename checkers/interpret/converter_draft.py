@@ -29,7 +29,7 @@ from splitbrain.checkers.interpret.fields.span_fields import ANSWERS, ARGUMENTS,
 from splitbrain.checkers.interpret.fields.vocabulary import OPERATIONS
 from splitbrain.checkers.interpret.order.times import column_of, end_of
 from splitbrain.checkers.interpret.records import field_of
-from splitbrain.checkers.interpret.row_evidence import INSERT, UPDATE
+from splitbrain.checkers.interpret.row_changes import INSERT, UPDATE
 from splitbrain.checkers.interpret.spans import CLIENTS
 from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, usual_name
 from splitbrain.checkers.interpret.suggestions import CONVERT_ADVICE

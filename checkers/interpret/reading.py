@@ -24,7 +24,7 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.assumptions import Assumption, field_options
 from splitbrain.checkers.history.calls import Call, calls_of
 from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.history.origin import Locator, Origin
+from splitbrain.checkers.history.origin import NO_FACTS, Locator, Origin
 from splitbrain.checkers.history.summaries import distinct_values
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.clients import number_clients
@@ -368,12 +368,12 @@ class Reading:
         # Step 4: group statements into transactions.
         ungrouped = history
         members: Mapping[int, Sequence[Call]] = {}
-        surplus_inserts: tuple[tuple[Any, int], ...] = ()
+        statement_facts = NO_FACTS
         if self.tags:
             history.locate = locator
             grouping = Grouping(history, self._tags_by_event(is_renumbered=reading.is_renumbered))
             history, members = grouping.history(), grouping.members
-            surplus_inserts = grouping.surplus_inserts
+            statement_facts = grouping.facts
 
         # Step 5: keep what the judge needs to try the alternatives.
         finders = tuple(reading.doubt_finders(history, order, mapping))
@@ -400,7 +400,7 @@ class Reading:
             )
         history.origin = ParsedOrigin(
             has_statements=bool(self.tags) and "txn" in history.client_fs(),
-            surplus_inserts=surplus_inserts,
+            statement_facts=statement_facts,
             cell_finder=cell_finder,
             locator=locator,
             has_split_keys=reading.has_split_keys,

@@ -12,19 +12,21 @@
 A count of 0 needs a declaration, because the statement may have had a condition that the log omits, as in optimistic
 locking. Besides, MySQL does not count a row that already has the new value. No condition explains a count of 1.
 
+The checkers take a row whose value is null for absent, and an update without a count for a write. So a row that may
+hold null is not required to be there, and one that such an update may have missed is not required to be absent.
+
 A `Call` is an invocation with its completion, and a *step* is a statement as the checkers of transactions take it.
 What cannot be checked becomes an `Assumption`, which ``--strict`` does not let pass.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from itertools import chain
-from typing import Any, NamedTuple
+from collections.abc import Collection, Hashable, Iterator, Sequence
+from math import inf
+from typing import Any
 
-from splitbrain.checkers.history import DELETE_RANGE, SCAN, OpType
+from splitbrain.checkers.history import DELETE_RANGE, SCAN
 from splitbrain.checkers.history.assumptions import (
     INVALID,
     Alternative,
@@ -33,12 +35,12 @@ from splitbrain.checkers.history.assumptions import (
     assume_option,
 )
 from splitbrain.checkers.history.calls import Call, hashable
-from splitbrain.checkers.history.initial_rows import InitialRows
 from splitbrain.checkers.history.synonyms import CONTROLS, STATEMENTS
 from splitbrain.checkers.history.values import FALSE, TRUE, same, show
 from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
+from splitbrain.checkers.interpret.row_changes import INSERT, UPDATE, RowChanges, Statement
 
-INSERT, UPDATE = "insert", "update"
+RECORD_COUNTS = "record the count of rows of each update, in a field such as rows_affected"
 GIVE_INITIAL_ROWS = "give the rows that exist before the log with --initial"
 #: The value of a ``begin`` whose commit is logged only after it has ended, as by the recorder.
 LATE_COMMIT = "commit-is-logged-late"
@@ -57,26 +59,6 @@ class ZeroCounts(Assumption, frozen=True):
 
 class TrustedZeros(Assumption, frozen=True):
     """The assumption that counts of 0 are exact. It is the strictest reading, so a pass does not depend on it."""
-
-
-class Statement(NamedTuple):
-    """A statement in its transaction.
-
-    Attributes:
-        verb: its name in the log, such as ``insert``. The call has the usual name, ``write``.
-        changed: whether it changed a row; None if the log does not say.
-        is_bare_number: whether `changed` is only inferred from a number that the statement returned.
-        outcome: that of its transaction.
-        start, end: the positions of the first and the last event of its transaction.
-    """
-
-    call: Call
-    verb: str
-    changed: bool | None
-    is_bare_number: bool
-    outcome: OpType
-    start: int
-    end: int
 
 
 def own_result(call: Call) -> Any:
@@ -112,59 +94,66 @@ class RowEvidence:
     def __init__(self, statements: Sequence[Statement], initial: Any, declared: Collection[str]) -> None:
         self._statements = statements
         self._declared = declared
-        self._initial = initial
-        self._initial_rows = InitialRows()
-        if isinstance(initial, Mapping):
-            self._initial_rows = InitialRows((str(key), value) for key, value in initial.items())
+        self._changes = RowChanges(statements, initial)
+        self._duplicates = list(self._changes.duplicate_inserts())
 
-        # The statements that may have had an effect.
-        self._writes: dict[Hashable, list[Statement]] = defaultdict(list)
-        self._deletes: dict[Hashable, list[Statement]] = defaultdict(list)
-        self._range_deletes: list[Statement] = []
-        self._written: set[tuple[Hashable, Hashable]] = set()  # pairs of a key and a value
-        key_types = set()
+        #: The updates without a count of rows that may have found no row.
+        self.uncertain_updates: list[Statement] = []
+        # Where the first transaction with such an update starts, by key. Under None, that of all keys.
+        self._uncertain_since: dict[Hashable, int] = {}
         for statement in statements:
-            call = statement.call
-            if call.key is not None:
-                key_types.add(type(call.key))
-            if statement.outcome == "fail" or call.status == "fail" or statement.changed is False:
+            if statement.verb != UPDATE or statement.changed is not None:
                 continue
-            kind = STATEMENTS.get(call.f)
-            if kind in ("w", "cas"):
-                self._writes[hashable(call.key)].append(statement)
-                self._written.add((hashable(call.key), hashable(call.argument)))
-            elif kind == "delete":
-                self._deletes[hashable(call.key)].append(statement)
-            elif kind == DELETE_RANGE:
-                self._range_deletes.append(statement)
-        self._can_scan = key_types in ({int}, {str})  # other keys have no order
+            if "fail" in (statement.outcome, statement.call.status) or self._changes.surely_exists(statement):
+                continue
+            self.uncertain_updates.append(statement)
+            for key in (statement.key, None):
+                self._uncertain_since[key] = min(
+                    statement.start, self._uncertain_since.get(key, statement.start)
+                )
 
-        #: The first statement whose count of rows could not be checked, with the remedy.
-        self._unchecked_count: tuple[Statement, str] | None = None
+        #: For each remedy, the first thing that could not be checked without it.
+        self._unchecked: dict[str, str] = {}
         #: The statements whose count of 0 was left out, and the deletes whose count of 0 was taken as exact.
         self._doubted_zeros: list[Statement] = []
         self._trusted_zeros: list[Statement] = []
 
     def without_unknowable_count(self, statement: Statement) -> Statement:
-        """Return the statement, without its count if it is a delete that found a row older than the log."""
+        """Return the statement, without its count if it is a delete whose row the checkers may not know."""
         is_delete = STATEMENTS.get(statement.call.f) == "delete"
-        if is_delete and statement.changed and self._is_older_than_log(statement):
-            self._leave_unchecked(statement, GIVE_INITIAL_ROWS)
+        if is_delete and statement.changed and not self._can_require_row(statement):
             return statement._replace(changed=None)
         return statement
 
-    def _is_older_than_log(self, statement: Statement) -> bool:
-        """Whether no initial rows are given, and nothing creates the statement's row in time."""
-        writes = self._writes[hashable(statement.call.key)]
-        may_be_created = any(write.verb != UPDATE and write.start <= statement.end for write in writes)
-        return self._initial is None and not may_be_created
+    def _can_require_row(self, statement: Statement) -> bool:
+        """Whether the checkers know every row that the statement may have found. If not, that is noted."""
+        if self._changes.may_be_older_than_log(statement):
+            self._leave_unchecked(statement, GIVE_INITIAL_ROWS)
+            return False
+        if self._changes.may_hold_null(statement):
+            if not self._changes.surely_exists(statement):
+                self._leave_unchecked(statement, "record another value in place of a null that a row holds")
+            return False
+        return True
+
+    def _can_require_absence(self, statement: Statement) -> bool:
+        """Whether no update that may have found no row precedes the statement. If one does, that is noted."""
+        is_range = STATEMENTS.get(statement.call.f) == DELETE_RANGE
+        if self._uncertain_since.get(None if is_range else statement.key, inf) > statement.end:
+            return True
+        if statement.verb == INSERT:
+            subject = f"whether the insert at index {statement.call.invoke.index} met a row"
+            self._unchecked.setdefault(RECORD_COUNTS, subject)
+        else:
+            self._leave_unchecked(statement, RECORD_COUNTS)
+        return False
 
     def implied_steps(self, statement: Statement) -> list[list[Any]]:
         """Return the read that a write implies, if its transaction has committed."""
         if statement.outcome != "ok":
             return []
         if self.is_unique_insert(statement):
-            return [["r", statement.call.key, None]]
+            return self._read_of_absent_row(statement)
         if statement.changed is None or statement.verb not in (INSERT, UPDATE):
             return []  # any other write may create its row as well as replace it
         if statement.changed:
@@ -173,12 +162,17 @@ class RowEvidence:
             return []
         if statement.verb == INSERT:
             return self._read_of_present_row(statement)
-        return [["r", statement.call.key, None]]
+        return self._read_of_absent_row(statement)
 
     def steps_of_counted_delete(self, delete: Statement, target: Any) -> list[list[Any]]:
         """Return the steps of a delete that has a count of rows. `target` is its key or its range."""
-        if not delete.changed and not self._takes_zero_as_exact(delete):
-            return []
+        if not delete.changed:
+            if not self._takes_zero_as_exact(delete):
+                return []
+            # Without the declaration, a contradiction is asked about; see `TrustedZeros`.
+            is_declared = EXACT_COUNTS in self._declared and delete.outcome == "ok"
+            if is_declared and not self._can_require_absence(delete):
+                return []
         if STATEMENTS[delete.call.f] == "delete":  # the step says whether it found its key
             return [["delete", target, delete.changed]]
         if not delete.changed:
@@ -204,51 +198,41 @@ class RowEvidence:
         if STATEMENTS.get(statement.call.f) == "delete" and not statement.is_bare_number:
             self._trusted_zeros.append(statement)
             return True
-        key = statement.call.key
-        may_exist = self._initial_value(key) is not None or bool(self._writes[hashable(key)])
+        may_exist = self._changes.has_initial_row(statement.call.key) or statement.key in self._changes.writes
         is_range = STATEMENTS.get(statement.call.f) == DELETE_RANGE
         if may_exist or is_range or statement.verb == INSERT:  # else nothing can contradict it
             self._doubted_zeros.append(statement)
         return False
 
+    def _read_of_absent_row(self, statement: Statement) -> list[list[Any]]:
+        if not self._can_require_absence(statement):
+            return []
+        return [["r", statement.call.key, None]]
+
     def _read_of_present_row(self, statement: Statement) -> list[list[Any]]:
         key = statement.call.key
-        writes = self._writes[hashable(key)]
-        deletes = chain(self._deletes[hashable(key)], self._range_deletes)
-        may_be_deleted = any(delete.start <= statement.end for delete in deletes)
-
-        if not may_be_deleted:
-            # A read that any value satisfies is costly to check, so it is left out where the row plainly exists.
-            if self._initial_value(key) is not None:
-                return []
-            if any(write.outcome == "ok" and write.end < statement.start for write in writes):
-                return []
-        if self._is_older_than_log(statement):
-            self._leave_unchecked(statement, GIVE_INITIAL_ROWS)
+        changes = self._changes
+        # A read that any value satisfies is costly to check, so it is left out where the row plainly exists.
+        is_created = changes.has_initial_row(key) or changes.creator_before(statement) is not None
+        if is_created and not changes.may_be_deleted(statement.key, 0, statement.end):
+            return []
+        if not self._can_require_row(statement):
             return []
 
-        if not self._can_scan or key == "":
+        if not changes.has_ordered_keys or key == "":
             self._leave_unchecked(statement, "use only integers, or only texts, as keys")
             return []
         return [[SCAN, {"start": key, "last": key}, [key]]]
 
-    def _initial_value(self, key: Any) -> Any:
-        if isinstance(self._initial, Mapping):
-            return self._initial_rows.of(key)
-        return self._initial
-
     def _leave_unchecked(self, statement: Statement, remedy: str) -> None:
-        if self._unchecked_count is None:
-            self._unchecked_count = (statement, remedy)
+        subject = f"the count of rows of the {statement.verb} at index {statement.call.invoke.index}"
+        self._unchecked.setdefault(remedy, subject)
 
     def assumptions(self) -> Iterator[Assumption]:
         """Yield what was left unchecked. Call this after `implied_steps`."""
-        if self._unchecked_count is not None:
-            statement, remedy = self._unchecked_count
-            subject = f"the count of rows of the {statement.verb} at index {statement.call.invoke.index}"
+        for remedy, subject in self._unchecked.items():
             yield Assumption(subject, remedy=remedy)
         yield from self._assumptions_on_zeros()
-        yield from self._assumptions_on_older_rows()
         if "results" not in self._declared:
             yield from self._assumptions_on_results()
         if "arguments" not in self._declared:
@@ -273,24 +257,11 @@ class RowEvidence:
                 chosen="was taken to mean an absent row",
             )
 
-    def _assumptions_on_older_rows(self) -> Iterator[Assumption]:
-        """Yield an assumption if a transaction read a row that is older than the log, and did not commit."""
-        # A committed reader of such a row is a violation, whose report asks for the initial rows.
-        for statement in self._statements:
-            call = statement.call
-            has_read_row = STATEMENTS.get(call.f) == "r" and call.status == "ok" and call.result is not None
-            if has_read_row and statement.outcome != "ok" and self._is_older_than_log(statement):
-                if (hashable(call.key), hashable(call.result)) in self._written:
-                    continue  # an update in the log has written that value
-                subject = f"the {statement.verb} at index {call.invoke.index}, whose key no earlier statement inserts,"
-                yield Assumption(subject, remedy=GIVE_INITIAL_ROWS)
-                return
-
     def _assumptions_on_inserts(self) -> Iterator[Assumption]:
-        insert = self._insert_of_existing_row()
-        if insert is None:
+        if not self._duplicates:
             return
-        key = show(hashable(insert.call.key), 40)
+        insert = self._duplicates[0].insert
+        key = show(insert.key, 40)
         subject = f"the insert at index {insert.call.invoke.index}, whose key {key} already had a row,"
         remedy = (
             f"{assume_option(UNIQUE_INSERTS)} if an insert must fail there, or {assume_option(REPLACING_INSERTS)} "
@@ -338,48 +309,25 @@ class RowEvidence:
         for subject in subjects.values():
             yield Assumption(subject, remedy=assume_option("arguments"))
 
-    def _insert_of_existing_row(self) -> Statement | None:
-        """Return a committed insert that follows another write of its key, with no delete that could lie between."""
-        for key, writes in self._writes.items():
-            if all(write.verb != INSERT for write in writes):
-                continue
-            unused_deletes = sorted(
-                (*self._deletes[key], *self._range_deletes), key=lambda delete: delete.end
-            )
-            committed = [write for write in writes if write.outcome == "ok"]
-            committed.sort(key=lambda write: write.end)
-
-            # `written_at` is where the transaction began that last wrote the row; -1 for an initial row.
-            written_at = None
-            if committed and self._initial_value(committed[0].call.key) is not None:
-                written_at = -1
-            for write in committed:
-                if write.verb == INSERT and written_at is not None:
-                    first = bisect_left(unused_deletes, written_at, key=lambda delete: delete.end)
-                    for number in range(first, len(unused_deletes)):
-                        if unused_deletes[number].start <= write.end:
-                            del unused_deletes[number]  # one delete makes room for one insert
-                            break
-                    else:
-                        return write
-                if write.verb != UPDATE:  # an update may have found no row
-                    written_at = write.start
-        return None
-
     def surplus_inserts(self) -> list[Statement]:
-        """Return the committed unique inserts of the first key that has too few deletes for them, in any order."""
+        """Return the committed unique inserts of a key that has too few deletes for them, in any order."""
         if UNIQUE_INSERTS not in self._declared:
             return []
-        for key, writes in self._writes.items():
-            inserts = [write for write in writes if write.outcome == "ok" and self.is_unique_insert(write)]
-            if not inserts:
-                continue
-            # Each delete makes room for one insert, and so does a start without the row.
-            room = len(self._deletes[key]) + len(self._range_deletes)
-            if self._initial_value(inserts[0].call.key) is None:
-                room += 1
-            if len(inserts) > room:
-                return inserts
+        return self._changes.surplus_inserts()
+
+    def suspect_inserts(self) -> list[Statement]:
+        """Return the committed unique inserts that meet a row, if transactions commit in the order of their ends."""
+        if UNIQUE_INSERTS not in self._declared:
+            return []
+        return [duplicate.insert for duplicate in self._duplicates]
+
+    def unseparated_inserts(self) -> list[Statement]:
+        """Return a committed unique insert, after the write before it, if real time puts no delete between them."""
+        if UNIQUE_INSERTS not in self._declared:
+            return []
+        for previous, insert, is_proven in self._duplicates:
+            if is_proven:
+                return [insert] if previous is None else [previous, insert]
         return []
 
 

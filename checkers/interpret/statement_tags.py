@@ -30,9 +30,8 @@ from splitbrain.checkers.interpret.fields.vocabulary import (
     may_hold_answers,
 )
 from splitbrain.checkers.interpret.records import field_of
-from splitbrain.checkers.interpret.row_evidence import (
-    UPDATE,
-)
+from splitbrain.checkers.interpret.row_changes import UPDATE
+from splitbrain.checkers.interpret.row_evidence import EXACT_COUNTS, HIDDEN_CONDITIONS, UNIQUE_INSERTS
 
 #: The usual names of the fields with the connection, the ID of the transaction, and the number of changed rows.
 CONNECTIONS = ("connection", "connection_id", "conn", "conn_id", "session", "session_id")
@@ -87,13 +86,17 @@ def may_have_statements(fs: Collection[str], names: Collection[str], mapping: Fi
     # Only a literal "begin" counts here, and not a synonym such as "start".
     if BEGIN in fs or COMMIT in usual_fs or ROLLBACK in usual_fs:
         return True
-    return _are_sql_verbs(fs) or bool(id_field(names, mapping))
+    return _are_statements(fs, mapping) or bool(id_field(names, mapping))
 
 
-def _are_sql_verbs(fs: Collection[str]) -> bool:
-    """Whether these operations are all statements, and one has a name that no model knows, such as ``select``."""
+def _are_statements(fs: Collection[str], mapping: FieldMapping) -> bool:
+    """Whether these operations are all statements, and a name or a declaration shows that they are meant as such."""
     names = set(map(field_of, fs))
-    return not names.isdisjoint(("select", UPDATE)) and set(map(usual_name, names)) <= STATEMENTS.keys()
+    if not set(map(usual_name, names)) <= STATEMENTS.keys():
+        return False
+    if not names.isdisjoint(("select", UPDATE)):  # no model knows these names
+        return True
+    return not mapping.ignored.isdisjoint((EXACT_COUNTS, HIDDEN_CONDITIONS, UNIQUE_INSERTS))
 
 
 def tagged(
@@ -140,7 +143,7 @@ def tagged(
 
     has_controls = any(op.f in CONTROLS for op in events)
     if not has_controls and not _ids_form_groups(events, tags):
-        if not _are_sql_verbs({op.f for op in lines if op.process != "nemesis"}):
+        if not _are_statements({op.f for op in lines if op.process != "nemesis"}, mapping):
             return None
         tags = [tag._replace(txn=None) for tag in tags]  # each statement stands alone
 

@@ -42,16 +42,17 @@ from splitbrain.checkers.history.assumptions import (
     assume_option,
 )
 from splitbrain.checkers.history.calls import Call, calls_of
+from splitbrain.checkers.history.origin import NO_FACTS, RowWrite, StatementFacts
 from splitbrain.checkers.history.scans import as_scans
 from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, ROLLBACK, STATEMENTS
 from splitbrain.checkers.interpret.fields import word
 from splitbrain.checkers.interpret.fields.vocabulary import (
     outcome_of,
 )
+from splitbrain.checkers.interpret.row_changes import Statement
 from splitbrain.checkers.interpret.row_evidence import (
     LATE_COMMIT,
     RowEvidence,
-    Statement,
     deletes_return_counts,
     own_result,
 )
@@ -115,8 +116,7 @@ class Grouping:
         self._deletes_return_counts = deletes_return_counts(self._calls)
         #: The calls of each transaction, by the index of its first event and by that of its last.
         self.members: dict[int, list[Call]] = {}
-        #: See `Origin.surplus_inserts`.
-        self.surplus_inserts: tuple[tuple[Any, int], ...] = ()
+        self.facts = NO_FACTS
 
     def history(self) -> History:
         """Return the history with one operation for each transaction, from its first event to its last."""
@@ -153,8 +153,16 @@ class Grouping:
         grouped = self._history.with_lines([events[key] for key in sorted(events)])
         # Without any connection, the processes are made up, and do not say which client sent what.
         grouped.names_processes = any(connection is not None for connection in processes.of_connection)
-        for insert in evidence.surplus_inserts():
-            self.surplus_inserts += ((insert.call.key, events[insert.end, True].index),)
+
+        def located(writes: Sequence[Statement]) -> list[RowWrite]:
+            return [RowWrite(events[one.end, True].index, one.call.key, one.call.argument) for one in writes]
+
+        self.facts = StatementFacts(
+            surplus_inserts=located(evidence.surplus_inserts()),
+            unseparated_inserts=located(evidence.unseparated_inserts()),
+            suspect_inserts=located(evidence.suspect_inserts()),
+            uncertain_updates=located(evidence.uncertain_updates),
+        )
         for assumption in evidence.assumptions():
             # Without transactions, a model checks the history, and itself names the results that it leaves out.
             if has_transactions or not assumption.is_about_results:
@@ -189,7 +197,10 @@ class Grouping:
                 elif self._deletes_return_counts and result is not None:
                     changed = bool(result)
                     is_bare_number = type(result) is int
-            statements.append(Statement(call, tag.verb, changed, is_bare_number, outcome, start, end))
+            invoked, answered = positions[id(call.invoke)], positions[id(call.complete)]
+            statements.append(
+                Statement(call, tag.verb, changed, is_bare_number, outcome, start, end, invoked, answered)
+            )
         return statements
 
     def _txn_events(

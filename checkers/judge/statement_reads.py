@@ -5,44 +5,76 @@
     insert x=1, insert x=2, and no delete        with ``--assume unique-inserts``, no level lets both commit
 
 Nothing more is asked of a transaction that did not commit: it may have seen stale values, or a mixture of states.
+Where a rule cannot be decided, the pass gets an `Assumption`, which ``--strict`` asks about.
 A *step* is a triple such as ``("r", key, value)``.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import SCAN, CheckerCall, History, is_transaction, step_name
+from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.origin import RowWrite
 from splitbrain.checkers.history.scans import PRESENT, listed_items
 from splitbrain.checkers.history.synonyms import STATEMENTS
+from splitbrain.checkers.interpret.row_evidence import GIVE_INITIAL_ROWS, RECORD_COUNTS
+from splitbrain.checkers.judge.judgement import Judgement
+from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.transactions import Anomalies, Transaction, rows, show_value, transactions_of
 from splitbrain.checkers.transactions.isolation import ANOMALIES, forbids, models_in, violated
 from splitbrain.checkers.verdict import Verdict
 
-#: A key as text, with a value. The result of a scan may spell the key 1 as "1".
+#: A key as text, with a value. The result of a scan may spell the key 1 as "1", and give `PRESENT` as the value.
 _Item = tuple[str, Hashable]
 #: The anomalies that this module reports at every level, although Elle's weaker models permit them.
 _NEVER_IN_SQL = frozenset({"internal", "lost-update"})
 
 
-def with_statement_rules(verdict: Verdict, history: History, target: object) -> Verdict:
-    """Return an invalid verdict if the history breaks a rule that its `target` has not checked; else `verdict`."""
+def with_statement_rules(judged: Judgement, history: History, target: object) -> Judgement:
+    """Make the verdict invalid if the history breaks a rule that its `target` has not checked."""
+    verdict = judged.verdicts[0]
     if verdict.valid == "invalid" or verdict.code in ("checker-error", "unsuitable-check"):
-        return verdict
+        return judged
     forbidden, allowed = _forbidden_and_allowed(target)
     calls = calls_of(history)
+    facts = history.origin.statement_facts
     findings = Anomalies()
-    _check_uncommitted_readers(calls, history.initial, findings)
+    doubts = [_check_uncommitted_readers(calls, history.initial, findings)]
     if "internal" not in forbidden:
-        _check_own_writes(calls, history, findings)
-    _report_surplus_inserts(calls, history.origin.surplus_inserts, findings)
+        doubts.append(_check_own_writes(calls, history, findings))
+    if facts.surplus_inserts:
+        _report_inserts(calls, facts.surplus_inserts, "the log has too few deletes of that key", findings)
+    # A model such as multi-register has checked the inserts itself, and may have done so without real time.
+    elif facts.unseparated_inserts and isinstance(target, CheckerCall) and "G0-realtime" in forbidden:
+        _report_inserts(calls, facts.unseparated_inserts, "no delete of that key ran in time", findings)
 
     names = sorted(findings.examples.keys() & (forbidden | _NEVER_IN_SQL) - allowed)
-    if not names:
-        return verdict
+    if names:
+        return replace(judged, verdicts=[_invalid(verdict, names, findings)])
+    # A model that forbids stale reads has decided these, since each unique insert counts as a read of null.
+    if facts.suspect_inserts and "G-single-realtime" not in forbidden:
+        doubts.append(_assumption_on_insert(facts.suspect_inserts[0]))
+    trials = [Trial(doubt, {}) for doubt in doubts if doubt is not None]
+    return replace(judged, trials=(*judged.trials, *trials))
+
+
+def _assumption_on_insert(insert: RowWrite) -> Assumption:
+    """Name a unique insert that passes only if transactions took effect in another order than they ended."""
+    subject = (
+        f"the time of the insert that commits at index {insert.last_index}, "
+        f"when its key {insert.key} already had a row"
+    )
+    remedy = "choose a model with real time and without stale reads, such as strict-serializable"
+    return Assumption(subject, remedy=remedy)
+
+
+def _invalid(verdict: Verdict, names: Sequence[str], findings: Anomalies) -> Verdict:
+    """Return the verdict as a violation, with an example of each of the named anomalies."""
     examples = [findings.examples[name][0] for name in names]
     evidence = []
     for example in examples:
@@ -98,6 +130,8 @@ def _item(key: Any, value: Any) -> _Item:
 class _Writes(NamedTuple):
     """The values that the calls of a history have written. A key is given as text.
 
+    A write of x=1 gives two items: (x, 1), and (x, `PRESENT`) for the scans that list only names.
+
     Attributes:
         committed: the items that were committed, or may have been.
         writers: a writer of each item, also of those that were rolled back or overwritten.
@@ -119,12 +153,13 @@ def _writes_of(calls: Sequence[Call]) -> _Writes:
         for f, key, value in _steps_of(call):
             item = _item(key, value)
             name = item[0]
-            if f == "delete":
+            if f == "delete" and value is not False:
                 last_written.pop(name, None)
             if f not in ("w", "append"):
                 continue
 
             writes.writers[item] = call
+            writes.writers[name, PRESENT] = call
             if f == "w":
                 last_written[name] = item
             else:
@@ -133,51 +168,56 @@ def _writes_of(calls: Sequence[Call]) -> _Writes:
             if call.status == "ok" and call.ret is not None:
                 writes.first_commits[name] = min(call.ret, writes.first_commits.get(name, call.ret))
         if call.status != "fail":
-            writes.committed.update(appended, last_written.values())
+            for item in (*appended, *last_written.values()):
+                writes.committed.update((item, (item[0], PRESENT)))
     return writes
 
 
-def _check_uncommitted_readers(calls: Sequence[Call], initial: Any, findings: Anomalies) -> None:
-    """Record each value that a transaction read without committing, and that was neither committed nor its own."""
+def _check_uncommitted_readers(calls: Sequence[Call], initial: Any, findings: Anomalies) -> Assumption | None:
+    """Record each value that a transaction read without committing, and that was neither committed nor its own.
+
+    Returns:
+        An assumption for the first such value that may be older than the log, and is therefore not recorded.
+    """
     readers = [call for call in calls if call.status != "ok" and call.f == "txn"]
     if not readers:
-        return
+        return None
     writes = _writes_of(calls)
+    doubt = None
     for reader in readers:
         own: set[_Item] = set()
         for f, target, result in _steps_of(reader):
             if f in ("w", "append"):
-                own.add(_item(target, result))
+                own.update((_item(target, result), _item(target, PRESENT)))
             for item in _items_read(f, target, result, writes.list_keys):
-                if item not in own and not _is_readable(item, reader, writes, initial):
+                if item in own or item in writes.committed or _is_initial(item, initial, writes.list_keys):
+                    continue
+                if initial is not None or _was_replaced(item[0], reader, writes):
                     _report_read(reader, item, writes.writers.get(item), findings)
+                elif (
+                    doubt is None
+                ):  # the row may have held any value before the log, even one that the log writes
+                    subject = f"the read of key {item[0]} in the uncommitted transaction at index {reader.invoke.index}"
+                    doubt = Assumption(subject, remedy=GIVE_INITIAL_ROWS)
+    return doubt
 
 
-def _is_readable(item: _Item, reader: Call, writes: _Writes, initial: Any) -> bool:
-    """Whether an item was committed, is an initial row, or may be older than the log."""
-    if item in writes.committed or _is_initial(item, initial, writes.list_keys):
-        return True
-    if initial is not None or item in writes.writers:
-        return False
-    # Nothing says what the row held before the log. That value may be read until a commit has replaced it.
-    first_commit = writes.first_commits.get(item[0])
-    return first_commit is None or first_commit >= reader.call
+def _was_replaced(name: str, reader: Call, writes: _Writes) -> bool:
+    """Whether a commit had replaced what a row held before the log, when the reader began."""
+    first_commit = writes.first_commits.get(name)
+    return first_commit is not None and first_commit < reader.call
 
 
-def _report_surplus_inserts(
-    calls: Sequence[Call], inserts: Sequence[tuple[Any, int]], findings: Anomalies
+def _report_inserts(
+    calls: Sequence[Call], inserts: Sequence[RowWrite], reason: str, findings: Anomalies
 ) -> None:
-    """Record the violation that `Origin.surplus_inserts` describes, with its last two transactions."""
-    if not inserts:
-        return
-    key, last_index = inserts[-1]
-    indexes = {index for _key, index in inserts[-2:]}
+    """Record that the last of these writes of one key is an insert that met a row. The last two are shown."""
+    last = inserts[-1]
+    indexes = {insert.last_index for insert in inserts[-2:]}
     inserters = [call for call in calls if call.complete.index in indexes]
     transactions = [Transaction(call, tuple(_steps_of(call))) for call in inserters]
-    message = (
-        f"an insert of key {key} committed although its row existed: the log has too few deletes of that key"
-    )
-    findings.add_among("lost-update", last_index, message, *transactions)
+    message = f"an insert of key {last.key} committed although its row existed: {reason}"
+    findings.add_among("lost-update", last.last_index, message, *transactions)
 
 
 def _items_read(f: str, target: Any, result: Any, list_keys: set[str]) -> Iterator[_Item]:
@@ -185,14 +225,11 @@ def _items_read(f: str, target: Any, result: Any, list_keys: set[str]) -> Iterat
     entries = []
     if f == "r":
         entries = [(target, result)]
-    elif f == SCAN and isinstance(target, Mapping) and "keys" in target and isinstance(result, list):
-        if len(result) == len(target["keys"]) and not any(isinstance(one, list | dict) for one in result):
-            entries = [entry for entry in zip(target["keys"], result, strict=True) if entry[0] != entry[1]]
     elif f == SCAN:
-        entries = listed_items(result)
+        entries = listed_items(result, target.get("keys") if isinstance(target, Mapping) else None)
 
     for key, value in entries:
-        if value is None or value is PRESENT:
+        if value is None:
             continue
         name, _ = _item(key, None)
         if isinstance(value, list | tuple) and (name in list_keys or (list_keys and not value)):
@@ -203,6 +240,8 @@ def _items_read(f: str, target: Any, result: Any, list_keys: set[str]) -> Iterat
 
 def _is_initial(item: _Item, initial: Any, list_keys: set[str]) -> bool:
     name, value = item
+    if value is PRESENT:
+        return name in initial if isinstance(initial, Mapping) else initial is not None
     if hashable(initial) == value:
         return True
     of_key = initial.get(name) if isinstance(initial, Mapping) else initial
@@ -230,19 +269,41 @@ def _report_read(reader: Call, item: _Item, writer: Call | None, findings: Anoma
     findings.add_among(name, reader.complete.index, message, *transactions)
 
 
-def _check_own_writes(calls: Sequence[Call], history: History, findings: Anomalies) -> None:
-    """Record each read of a committed transaction that misses its own earlier write."""
+def _check_own_writes(calls: Sequence[Call], history: History, findings: Anomalies) -> Assumption | None:
+    """Record each committed transaction that misses its own earlier write.
+
+    Returns:
+        An assumption for the first missed update that may have found no row, and is therefore not recorded.
+    """
     events = set()
     for call in calls:
         if call.status == "ok" and _reads_after_writing(call):
             events |= {id(call.invoke), id(call.complete)}
     if not events:
-        return
+        return None
+    uncertain: dict[int, set[_Item]] = defaultdict(set)  # by the index at which their transaction ends
+    for update in history.origin.statement_facts.uncertain_updates:
+        uncertain[update.last_index].add(_item(update.key, update.value))
+
+    doubt = None
     part = history.with_lines([op for op in history.lines if id(op) in events])
     for transaction in transactions_of(rows.with_single_keys(part)):
-        message = _missed_write(transaction)
-        if message:
-            findings.add_among("internal", transaction.call.complete.index, message, transaction)
+        index = transaction.call.complete.index
+        for key, written, value in _missed_writes(transaction, uncertain[index]):
+            if _item(key, written) not in uncertain[index]:
+                message = (
+                    f"a transaction read key {key} as {show_value(value)} after it wrote {show_value(written)} there; "
+                    "no level of SQL lets a transaction miss its own write"
+                )
+                findings.add_among("internal", index, message, transaction)
+                break
+            if doubt is None:  # another transaction may have inserted the row since
+                subject = (
+                    f"the read of key {key} in the transaction at index {transaction.call.invoke.index} after its "
+                    "own update, which has no count of rows"
+                )
+                doubt = Assumption(subject, remedy=RECORD_COUNTS)
+    return doubt
 
 
 def _reads_after_writing(call: Call) -> bool:
@@ -255,25 +316,33 @@ def _reads_after_writing(call: Call) -> bool:
     return False
 
 
-def _missed_write(transaction: Transaction) -> str:
-    """Describe the first read that misses an own write; "" if none does. Scans have become reads of single keys."""
+def _missed_writes(transaction: Transaction, uncertain: set[_Item]) -> Iterator[tuple[Any, Any, Any]]:
+    """Yield the key, the written value and the read value, for each read that misses an own write.
+
+    Scans have become reads of single keys. `uncertain` has the updates that may have found no row.
+    """
     own_writes: dict[Any, tuple[str, Any]] = {}  # by key: whether it was a write or an append, and its value
+    seen_keys = set()  # those whose latest own write has been read
     for position, (f, key, value) in enumerate(transaction.ops):
         if position in transaction.blind_deletes:  # it may have found no row, which another may then insert
             own_writes.pop(key, None)
         elif f != "r":
             own_writes[key] = (f, value)
+            seen_keys.discard(key)
         elif key in own_writes:
             kind, written = own_writes[key]
-            if value is PRESENT:
-                is_seen = written is not None
-            elif kind == "append":
-                is_seen = isinstance(value, list | tuple) and hashable(written) in map(hashable, value)
+            if _is_seen(kind, written, value):
+                seen_keys.add(key)
+            elif value is None and key not in seen_keys and _item(key, written) in uncertain:
+                del own_writes[key]  # the read confirms that the update found no row
             else:
-                is_seen = hashable(value) == hashable(written)
-            if not is_seen:
-                return (
-                    f"a transaction read key {key} as {show_value(value)} after it wrote {show_value(written)} there; "
-                    "no level of SQL lets a transaction miss its own write"
-                )
-    return ""
+                yield key, written, value
+
+
+def _is_seen(kind: str, written: Any, value: Any) -> bool:
+    """Whether a read of `value` reflects a write or an append."""
+    if value is PRESENT:
+        return written is not None
+    if kind == "append":
+        return isinstance(value, list | tuple) and hashable(written) in map(hashable, value)
+    return hashable(value) == hashable(written)

@@ -126,10 +126,11 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         return judged
     from splitbrain.checkers.judge.statement_reads import with_statement_rules  # noqa: PLC0415 - few logs need it
 
-    verdict = with_statement_rules(judged.verdicts[0], history, target)
+    judged = with_statement_rules(judged, history, target)
+    verdict = judged.verdicts[0]
     if verdict.valid == "invalid" and verdict.checker == "rw-register":
         _expect_comparable_reads(_steps_as_events(history), history)
-    return replace(judged, verdicts=[verdict])
+    return judged
 
 
 def _by_target_alone(history: History, target: str | Model | CheckerCall, request: Request) -> Judgement:

@@ -224,6 +224,79 @@ def test_an_insert_is_no_doubt_after_a_delete_or_as_an_upsert(layout):
     assert verdict_of([*SETUP, *txn(op("insert", 1, 11))], layout, fields=["f=f:insert=upsert"], strict=True)
 
 
+@pytest.mark.parametrize(
+    "between",
+    [
+        txn(op("delete_range", gte=10, lt=20)),
+        txn(op("delete_range", gte=1, lt=5), end="rollback"),
+    ],
+)
+def test_only_a_delete_of_its_key_makes_room_for_an_insert(layout, between):
+    log = [*SETUP, *between, *txn(op("insert", 1, 11))]
+    answers = answers_to(log, layout, model="read-committed", strict=True)
+    assert answers == {"unique-inserts": "invalid", "replacing-inserts": "valid"}
+    covered = [*SETUP, *txn(op("delete_range", gte=1, lt=5)), *txn(op("insert", 1, 11))]
+    assert verdict_of(covered, layout, "read-committed", fields=["assume=unique-inserts"], strict=True)
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        [*SETUP, *txn(op("insert", 1, 11)), *txn(op("delete", 1))],
+        [*txn(op("delete", 1)), *SETUP, *txn(op("insert", 1, 11))],
+        [*txn(op("upsert", 1, 10)), *txn(op("insert", 1, 11))],
+    ],
+)
+def test_in_real_time_a_delete_must_lie_between_two_inserts(layout, log):
+    fields = ["assume=unique-inserts"]
+    assert verdict_of(log, layout, "strong-read-committed", fields=fields).valid == "invalid"
+    assert "already had a row" in str(verdict_of(log, layout, "read-committed", fields=fields).notes)
+    with pytest.raises(HistoryError, match="already had a row"):
+        verdict_of(log, layout, "strong-session-read-committed", fields=fields, strict=True)
+
+
+@pytest.mark.parametrize(
+    ("declaration", "statement"),
+    [("exact-counts", op("delete", 1, rows=0)), ("unique-inserts", op("insert", 1, 11))],
+)
+def test_a_declaration_on_rows_needs_no_verb_of_sql(layout, declaration, statement):
+    log = [op("write", 1, 10), op("read", 1, result=10), statement]
+    verdict = verdict_of(log, layout, "strict-serializable", fields=[f"assume={declaration}"])
+    assert verdict.valid == "invalid"
+
+
+@pytest.mark.parametrize("statement", [op("update", 3, 30, rows=1), op("delete", 3, rows=1)])
+def test_a_row_whose_value_is_null_can_be_counted(layout, statement):
+    log = [*SETUP, *txn(op("insert", 3)), *txn(statement, select(1, 10))]
+    assert verdict_of(log, layout)
+    with pytest.raises(HistoryError, match="in place of a null"):
+        verdict_of([*log, *txn(op("delete", 3)), *txn(statement)], layout, strict=True)
+    assert verdict_of([*SETUP, *txn(statement, select(1, 10))], layout, initial={"3": None})
+
+
+def test_an_update_without_a_count_may_have_found_no_row(layout):
+    log = [*SETUP, *txn(op("update", 3, 30), select(3, None), select(1, 10))]
+    assert verdict_of(log, layout, "read-committed", initial={}, strict=True)
+    for present in (txn(op("insert", 3, 29)), txn(op("delete", 3), op("insert", 3, 29))):
+        assert verdict_of([*present, *log], layout, "read-committed").valid == "invalid"
+
+
+def test_a_row_may_be_inserted_after_an_update_has_missed_it(layout):
+    begin, update, query, commit = txn(op("update", 3, 30), select(3, 29), process=1)
+    log = [begin, update, *txn(op("insert", 3, 29)), query, commit]
+    assert "which has no count of rows" in str(verdict_of(log, layout, "read-committed").notes)
+    with pytest.raises(HistoryError, match="which has no count of rows"):
+        verdict_of(log, layout, "read-committed", strict=True)
+
+
+@pytest.mark.parametrize("statement", [op("insert", 3, 31), op("delete", 3, rows=0)])
+def test_an_update_without_a_count_does_not_show_that_its_row_exists(layout, statement):
+    log = [*SETUP, *txn(op("update", 3, 30)), *txn(statement, select(1, 10))]
+    verdict = verdict_of(log, layout, fields=["assume=exact-counts", "assume=unique-inserts"])
+    assert verdict.valid == "valid"
+    assert "the check ignored" in str(verdict.notes)
+
+
 def test_verbs_of_sql_need_no_begin(layout):
     logs = [[op("insert", 1, 10), op("update", 1, 11), select(1, result)] for result in (11, 10)]
     assert [verdict_of(log, layout).valid for log in logs] == ["valid", "invalid"]
@@ -267,10 +340,34 @@ def test_no_level_of_sql_misses_an_own_write(layout, level):
         txn(select(7, 70), end="rollback"),
         txn(op("delete", 7, result=1), op("delete", 8, result=0)),
         txn(op("update", 7, 71, rows=1), op("delete", 7, rows=1)),
+        txn(op("delete", 7, result=1), op("insert", 7, 71)),
+        txn(op("update", 7, 71, rows=1), op("write", 7, 72)),
+        txn(op("scan", gte=7, result=[[7, 70]]), end="rollback"),
+        [*txn(select(7, 70), end="rollback"), *txn(op("write", 7, 70), end="rollback")],
+        [*txn(op("write", 7, 70), end="rollback"), *txn(select(7, 70), end="rollback")],
+        [*txn(select(7, 70), end="rollback"), *txn(op("write", 7, 70), op("write", 7, 71))],
     ],
 )
 def test_a_row_that_is_older_than_the_log_is_no_violation(layout, older):
-    assert verdict_of([*SETUP, *txn(select(1, 10)), *older], layout).valid == "valid"
+    log = [*SETUP, *txn(select(1, 10)), *older]
+    assert verdict_of(log, layout).valid == "valid"
+    with pytest.raises(HistoryError, match="with --initial"):
+        verdict_of(log, layout, strict=True)
+    assert verdict_of(log, layout, initial={}).valid == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("value", "query"),
+    [
+        ({"a": 1}, op("mget", keys=[3, 4], result=[{"a": 1}, None])),
+        (3, op("mget", keys=[3, 4], result=[3, None])),
+        (30, op("scan", gte=3, result=[3])),
+    ],
+)
+@pytest.mark.parametrize(("end", "anomalies"), [("commit", []), ("rollback", ["G1a"])])
+def test_a_dirty_read_is_found_in_each_form_of_result(layout, value, query, end, anomalies):
+    log = [*SETUP, select(1, 10), *txn(op("insert", 3, value), end=end), *txn(query, end="rollback")]
+    assert list(verdict_of(log, layout, "read-committed", initial={}).anomalies) == anomalies
 
 
 def test_a_log_that_stops_before_its_commits_says_so(layout):
