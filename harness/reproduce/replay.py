@@ -77,7 +77,7 @@ class Replay:
         reproduced: how many of them showed the failure.
         notes: remarks for the user.
         clean: how many of them are evidence against the failure (`trials.is_clean`).
-        is_interrupted: the user has stopped the last try.
+        is_interrupted: the user or `--until` has stopped the last try.
 
     Raises:
         SplitbrainError: the source cannot be read, or its plan cannot run here.
@@ -293,7 +293,8 @@ class Replay:
     def outcome(self, *, is_identical: bool) -> str:
         """Name the result, given whether the first try had the events of the original."""
         if not self.reproduced:
-            return "interrupted" if self.is_interrupted else "not reproduced"
+            was_stopped_by_user = self.is_interrupted and self.plan.until_s is None
+            return "interrupted" if was_stopped_by_user else "not reproduced"
         return "identical" if is_identical and self._has_failed_first else "found again"
 
     @property
