@@ -5,7 +5,7 @@ import re
 LINES_MAX = 15
 #: These lines depend on the timing of real servers, or on how busy the machine is.
 OPTIONAL = re.compile(r" *(note:|warning:) ")
-PROGRESS = re.compile(r".* of \d+ seeds in \d+ s|waiting for .*")
+PROGRESS = re.compile(r"\d.* (seeds?|basic checks?) in \d+ s|waiting for .*")
 BEFORE_VARYING_TEXT = (
     "longest outage: ",
     "latency with ",
