@@ -271,6 +271,8 @@ def _fitted_to_system(
     member_traits = member_traits_of(config)
     if member_traits is not None:
         faults = designs.with_supported_changes(faults, member_traits)
+    if member_traits is None or member_traits.why_no_transfers or not has_leader(config):
+        faults = designs.without_optional_transfers(faults)
     if _service_of(config) is not None and not system_of(config).survives_total_outage:
         survivor = pick(streams.stream("nemesis/survivor"), nodes)
         faults = designs.without_total_outage(faults, nodes, survivor)

@@ -21,6 +21,7 @@ TURN, GAP = (1.2, 2.8), (0.3, 1.5)
 SYNC_DELAY = (0.6, 2.0)  # a sync that begins before an election often ends after it
 #: A slow leader falls behind its own commits, and the others can still replace it.
 SLOW_AIMS: tuple[Aim, ...] = ("leader", "leader", "named")
+HANDOVER_SHARE = 0.4  # of its turn; by then, writes wait for its disk
 CLOCK_OFFSET = (0.3, 30.0)
 #: The share of each window that a lasting partition takes.
 LASTING_SHARE = (0.5, 0.7)
@@ -45,11 +46,18 @@ def _turns(
 
 
 def slow_syncs(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
-    """Slow down the disk of one node after another. A leader's threads also wait at single syncs."""
+    """Slow down the disk of one node after another. A leader's threads also wait at single syncs.
+
+    A slow leader is asked to hand over. The cuts of a script outlast most writes, but this election does not.
+    """
     aims = deck(random, SLOW_AIMS)
     for start_ms, stop_ms, node in _turns(nodes, random, span_ms, failover_ms):
         delay_ms = min(failover_ms, SYNC_FAILOVER_MS_MAX) * log_uniform(random, *SYNC_DELAY)
-        yield Step(start_ms, stop_ms, Disk(aim=next(aims), nodes=(node,), sync_delay_ms=round(delay_ms, 1)))
+        aim = next(aims)
+        yield Step(start_ms, stop_ms, Disk(aim=aim, nodes=(node,), sync_delay_ms=round(delay_ms, 1)))
+        if aim == "leader" and len(nodes) > 1:
+            request_ms = start_ms + (stop_ms - start_ms) * HANDOVER_SHARE
+            yield Step(request_ms, stop_ms, Membership(aim="follower", nodes=(node,), change="transfer"))
     for start_ms, stop_ms in windows(span_ms, failover_ms):
         yield Step(start_ms, stop_ms, *held_syncs(nodes, random, failover_ms))
 

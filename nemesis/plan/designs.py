@@ -62,6 +62,16 @@ def with_supported_changes(events: Sequence[FaultEvent], traits: MemberTraits) -
     return tuple(kept)
 
 
+def without_optional_transfers(events: Sequence[FaultEvent]) -> Plan:
+    """Leave out the transfers of leadership in backgrounds, for a system that has none."""
+    kept = []
+    for event in events:
+        is_transfer = isinstance(event.fault, Membership) and event.fault.change == "transfer"
+        if not (is_transfer and event.kind.startswith("background-")):
+            kept.append(event)
+    return tuple(kept)
+
+
 def without_optional_sites(events: Sequence[FaultEvent]) -> Plan:
     """Leave out the faults of scripts that wait for a system call, for a cluster that sees none."""
     return tuple(

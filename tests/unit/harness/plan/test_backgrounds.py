@@ -37,8 +37,8 @@ def sweep_of(name, cluster="virtual", **options):
     return sweep_adapters.sweep_of(name, cluster, **own, **options)
 
 
-def plan_of(*faults, seed=0, nodes=5):
-    config = sweep_of("Complete").config
+def plan_of(*faults, seed=0, nodes=5, system="Complete"):
+    config = sweep_of(system).config
     return draw(config.replace(faults=faults, nodes=nodes, time_limit_s=18, rate_hz=1), seed)
 
 
@@ -109,6 +109,17 @@ def test_one_disk_is_slow_at_a_time_and_some_syncs_outlast_a_failover():
     assert all(one.stop_ms < later.start_ms for one, later in itertools.pairwise(slow))
     assert {event.fault.aim for event in slow} == {"leader", "named"}
     assert max(event.fault.sync_delay_ms for event in slow) > 500
+
+
+@pytest.mark.parametrize(("system", "hands_over"), [("Complete", True), ("WithLeader", False)])
+def test_a_slow_leader_is_asked_to_hand_over_if_it_can(system, hands_over):
+    events = plan_of("background-slow-syncs", system=system).faults
+    turns = [event for event in events if isinstance(event.fault, Disk) and event.fault.aim == "leader"]
+    transfers = [event for event in events if isinstance(event.fault, Membership)]
+    assert turns
+    assert len(transfers) == len(turns) * hands_over
+    for turn, transfer in zip(turns, transfers, strict=False):
+        assert turn.start_ms < transfer.start_ms < turn.stop_ms
 
 
 @pytest.mark.parametrize(
