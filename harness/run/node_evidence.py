@@ -45,7 +45,7 @@ Connect = Callable[[str], AbstractAsyncContextManager[Send]]
 
 
 def on_other_keys(request: PlannedOp) -> Iterator[PlannedOp]:
-    """Yield the request with many other keys, so that some belong to each shard, by hash, by range or by a final number.
+    """Yield the request with many other keys, so that some belong to each shard: by hash, range or final number.
 
     >>> keys = [other.key for other in on_other_keys(PlannedOp(at_us=0, worker=0, f="read", key="k1"))]
     >>> keys[8:12], keys[62:66]
