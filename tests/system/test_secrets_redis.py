@@ -79,8 +79,11 @@ def test_a_failing_night_shows_its_password_nowhere(project):
     night = command("nightly", "--budget=1s", "--seed=1")
     (project / "splitbrain.toml").unlink()
     (failure,) = project.glob("failures/*")
-    done = [night, command("replay", failure), command("check", "store/latest")]
-    assert [(one.returncode, "panic: ***" in one.stdout) for one in done] == [(1, True)] * 3
+    done = [night, command("replay", failure)]
+    # If the night had time to shrink the plan, only the original has the requests that fail.
+    done += [command("replay", original) for original in failure.glob("original.json")]
+    done.append(command("check", "store/latest"))
+    assert {(one.returncode, "panic: ***" in one.stdout) for one in done} == {(1, True)}
     assert "unknown command" in (project / "store/latest/history.jsonl").read_text()
     assert leaks(project, *done) == []
 
