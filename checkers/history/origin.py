@@ -23,7 +23,7 @@ class RowWrite(NamedTuple):
 
 
 class StatementFacts(NamedTuple):
-    """What a log of statements shows, and the steps of its transactions cannot say.
+    """Facts from a log of statements that the steps of its transactions cannot express.
 
     Attributes:
         surplus_inserts: inserts of one key that cannot all have committed, although they did.
