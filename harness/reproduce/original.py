@@ -45,8 +45,7 @@ class Original:
     def compare(self, replayed: Execution) -> None:
         """Compare the first try, while its directory exists. One that was interrupted would always differ."""
         config, facts = replayed.plan.config, replayed.results.facts
-        was_stopped_by_user = replayed.results.interrupted and replayed.plan.until_s is None
-        if self.sha256 is None or was_stopped_by_user:
+        if self.sha256 is None or replayed.was_stopped_by_user:
             return
         if self._run_dir is not None:
             self.notes.append(self._compare_histories(self._run_dir, replayed))

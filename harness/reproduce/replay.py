@@ -168,7 +168,7 @@ class Replay:
 
         self.tries = self.reproduced = self.clean = 0
         self._shown: tuple[Outcome, Execution] | None = None
-        self._has_failed_first = self.is_interrupted = False
+        self._has_failed_first = self._was_stopped_by_user = self.is_interrupted = False
 
     def run(self, execute: Callable[[Plan], Execution]) -> Iterator[Result]:
         """Make the tries and yield their results. `execute` runs a plan in a new run directory."""
@@ -202,6 +202,7 @@ class Replay:
         execution = execute(plan)
         result = summarize(execution)
         self.is_interrupted = execution.results.interrupted
+        self._was_stopped_by_user = execution.was_stopped_by_user
         outcome = self._judge(plan, result)
         self._keep(outcome, execution)
         # After a miss on the virtual cluster, change the seed and the times.
@@ -293,8 +294,7 @@ class Replay:
     def outcome(self, *, is_identical: bool) -> str:
         """Name the result, given whether the first try had the events of the original."""
         if not self.reproduced:
-            was_stopped_by_user = self.is_interrupted and self.plan.until_s is None
-            return "interrupted" if was_stopped_by_user else "not reproduced"
+            return "interrupted" if self._was_stopped_by_user else "not reproduced"
         return "identical" if is_identical and self._has_failed_first else "found again"
 
     @property

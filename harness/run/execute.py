@@ -75,6 +75,11 @@ class Execution:
         """The results as plain JSON, which is how release 0.1.0 offered them."""
         return msgspec.json.decode(msgspec.json.encode(self.results), type=dict[str, Any])
 
+    @property
+    def was_stopped_by_user(self) -> bool:
+        """Whether the run was interrupted, other than by its plan's `until_s`."""
+        return self.results.interrupted and self.plan.until_s is None
+
     def revise(self, **changes: Any) -> Execution:
         """Change fields of the results, store them with a new report, and return the changed run."""
         results = msgspec.structs.replace(self.results, **changes)
