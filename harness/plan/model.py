@@ -103,8 +103,6 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
         revision: on unmodified servers, `REVISION` when the plan was drawn; 0 up to release 0.9.0.
         load_end_ms: when the deadline of a budget ended the load of the stored run, or None.
-        give_up_s: the time in which the system gives up on a silent follower (`harness.run.silent_follower`). It is
-            None unless the stored run needed it, and then its reruns are judged by the same limits.
     """
 
     version: int
@@ -137,7 +135,6 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     follows_acknowledgements: bool = False
     revision: int = 0
     load_end_ms: int | None = None
-    give_up_s: float | None = None
 
     @property
     def probes_nodes(self) -> bool:

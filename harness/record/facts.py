@@ -273,7 +273,7 @@ class RunRecord:
         answered_polls_s: when each real node answered the regular poll of its status.
         settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
         lost_ns: since when the connection to some host was lost; None if none was.
-        give_up_s: see `Plan.give_up_s`; 0 if it was not needed.
+        give_up_s: the system's wait for a silent follower (`harness.run.silent_follower`); 0 if it was not needed.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)

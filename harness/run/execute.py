@@ -184,7 +184,7 @@ def _execute(
     # With `confirm`, a second checker repeats the check; if they disagree, `seal` raises an error.
     checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     if _may_have_waited_for_follower(checks, recorder, components, record):
-        plan = _allow_for_silent_follower(plan, run_dir, record, progress)
+        _allow_for_silent_follower(plan, record, progress)
         checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     checks = (*guarded("test", load.checks), *checks)
     if merged(checks) != "invalid" and not record.crashes:
@@ -204,34 +204,24 @@ def _may_have_waited_for_follower(
     return is_stalled and has_stall_beside_silent_node(recorder.ops, components.config, record)
 
 
-def _allow_for_silent_follower(plan: Plan, run_dir: Path, record: RunRecord, progress: Progress) -> Plan:
-    """Add that time to the record. If the plan lacks it, measure it, and store and return the plan with it."""
-    give_up_s = plan.give_up_s
-    if give_up_s is None:
-        from splitbrain.harness.run import silent_follower  # noqa: PLC0415 - only for real nodes
+def _allow_for_silent_follower(plan: Plan, record: RunRecord, progress: Progress) -> None:
+    """Measure that time, and add it to the record. No plan keeps it, since a fix may well change it."""
+    from splitbrain.harness.run import silent_follower  # noqa: PLC0415 - only for real nodes
 
-        if isinstance(progress, Announcer):
-            progress.announce("measuring for how long a healthy cluster waits for a silent follower")
-        try:
-            give_up_s = silent_follower.give_up_s(plan.config)
-        except Interrupted:
-            record.ending = Ending(Reason.INTERRUPT, record.end_ns // 1_000_000)
-            record.add_problems("the wait for a silent follower was not measured", code="interrupted")
-            return plan
-        except (SetupError, CutShort) as error:
-            # A run with a problem neither passes nor is blamed for a stall.
-            problem = (
-                f"the run had a long outage, and the wait for a silent follower cannot be measured: {error}"
-            )
-            record.add_problems(problem, code="harness-error")
-            return plan
-        plan = msgspec.structs.replace(plan, give_up_s=give_up_s)
-        with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
-            store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
-    record.give_up_s = give_up_s
-    if record.recovery is not None:
-        record.recovery.blame_late_majority(give_up_s)
-    return plan
+    if isinstance(progress, Announcer):
+        progress.announce("measuring for how long a healthy cluster waits for a silent follower")
+    try:
+        record.give_up_s = silent_follower.give_up_s(plan.config)
+    except Interrupted:
+        record.ending = Ending(Reason.INTERRUPT, record.end_ns // 1_000_000)
+        record.add_problems("the wait for a silent follower was not measured", code="interrupted")
+    except (SetupError, CutShort) as error:
+        # A run with a problem neither passes nor is blamed for a stall.
+        problem = f"the run had a long outage, and the wait for a silent follower cannot be measured: {error}"
+        record.add_problems(problem, code="harness-error")
+    else:
+        if record.recovery is not None:
+            record.recovery.blame_late_majority(record.give_up_s)
 
 
 @contextlib.contextmanager

@@ -37,6 +37,7 @@ from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.tuning import system_of
 
 NOTICEABLE_S = 3.0  # every limit has room for a shorter wait
+ONSET_S = 1.0  # a system may still write for a moment, until it misses a heartbeat
 RETURN_S = 5.0  # for a follower to be heard again after its pause
 #: A new cluster may need time before it relies on its followers, for example to choose a synchronous standby.
 SETTLE_S = 25.0
@@ -128,8 +129,11 @@ class _Measurement:
         """Pause a follower, and return the time until a write succeeds; None if none does under this leader."""
         await self._cluster.pause(follower)
         try:
+            await asyncio.sleep(ONSET_S)
             time_s = await self._write_s(limit_s, silent=follower)
-            return time_s if await self._leader() == leader else None
+            if time_s is None or await self._leader() != leader:
+                return None
+            return ONSET_S + time_s
         finally:
             await self._cluster.resume(follower)
 

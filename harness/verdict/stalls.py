@@ -26,6 +26,7 @@ Rules
        A shard, whose keys no other node serves, never stalls.
     4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away. While a
        node is silent, it also allows for the time in which the system gives up on it (`harness.run.silent_follower`).
+       That happens only once: an update that succeeds after half of that time shows that it is over.
 """
 
 from __future__ import annotations
@@ -345,8 +346,17 @@ class Stalls:
         adapter = system_of(self._config).adapter
         has_silent_node = len(period.nodes - period.leaving) < len(self._record.nodes)
         if has_silent_node and adapter is not None and adapter.stall_bound_s is None:
-            return Bound(round(bound_s + self._record.give_up_s, 1), self._record.give_up_s)
+            give_up_s = 0.0 if self._has_given_up(period, start_ns) else self._record.give_up_s
+            return Bound(round(bound_s + give_up_s, 1), give_up_s)
         return Bound(round(bound_s, 1))
+
+    def _has_given_up(self, period: Period, by_ns: int) -> bool:
+        """Return whether the system has ceased to wait for the silent nodes of a period by this time (rule 4)."""
+        halfway_ns = period.start_ns + round(1e9 * self._record.give_up_s / 2)
+        for request in _started_between(self._requests, halfway_ns, by_ns):
+            if request.kind == "update" and request.served_by and request.end_ns <= by_ns:
+                return True
+        return False
 
     def fault_before(self, at_ns: int) -> str:
         """Describe the last fault that began by this time, or the last two if they began together; "" if none did."""

@@ -1,13 +1,11 @@
 """A system's wait for a silent follower is no bug, and excuses none."""
 
 import json
+import re
 from unittest import mock
 
 import pytest
-from msgspec.structs import replace
 
-from splitbrain.harness.plan.model import read
-from splitbrain.harness.reproduce.trials import reproduction_of
 from splitbrain.harness.run import silent_follower
 from tests.support import in_sync
 
@@ -35,24 +33,21 @@ def run(cli, tmp_path):
     return run
 
 
-def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_keeps_that_limit(
+def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_measures_that_anew(
     run, cli, tmp_path, monkeypatch
 ):
-    done = run("InSync", *STALL)
+    with monkeypatch.context() as before_the_fix:
+        before_the_fix.setattr(silent_follower, "give_up_s", lambda _config: 0.0)
+        assert run("InSync", *STALL).returncode == 1
+    done = cli("replay", "store/latest/plan.json", "--tries", 1, cwd=tmp_path)
     assert done.returncode == 0, done
-    plan = read(tmp_path / "store/latest/plan.json")
-    assert 15 <= plan.give_up_s < 16
-    saved = reproduction_of(replace(plan, give_up_s=None), tmp_path / "store/latest")
-    assert saved.give_up_s == plan.give_up_s
-    monkeypatch.setattr(silent_follower, "give_up_s", mock.Mock(side_effect=AssertionError))
-    assert cli("replay", "store/latest", cwd=tmp_path).returncode == 0
+    assert re.search(r"with 1[56](\.\d)? s to give up", (tmp_path / "store/latest/report.txt").read_text())
 
 
 @LONG
-def test_a_bare_majority_may_wait_as_long(run, tmp_path):
+def test_a_bare_majority_may_wait_as_long(run):
     done = run("InSync", *MAJORITIES)
     assert done.returncode == 0, done
-    assert json.loads((tmp_path / "store/latest/plan.json").read_text())["give_up_s"] >= 15
 
 
 def test_a_pass_measures_nothing(run, monkeypatch):

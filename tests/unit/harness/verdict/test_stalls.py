@@ -146,6 +146,10 @@ def test_the_wait_for_a_follower_excuses_a_stall_only_while_one_is_silent(inject
     assert bool(anomalies(progress(outage, *injected, give_up_s=5))) == is_stall
 
 
+def test_the_wait_for_a_follower_excuses_no_stall_after_the_system_has_given_up():
+    assert anomalies(progress(outage, (14, 35, KILL), give_up_s=5)) == ["updates stall"]
+
+
 def test_a_node_that_may_have_left_does_not_count():
     request = NodeEvent(10, "n1", "member-request", {"action": "remove", "member": "n2"})
     assert not anomalies(progress(outage, (19, 35, KILL), events=[request]))
