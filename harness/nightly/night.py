@@ -164,10 +164,12 @@ class _NightRunner:
 
     def confirm(self, names: Collection[str]) -> None:
         self._context.confirmation = f"{files.CONFIRMATION}{dt.datetime.now(dt.UTC):%Y%m%dT%H%M%S-%f}"
-        self._fit_suites()
+        crashes = self._fit_suites()
         self._night.campaigns = []
         rechecks = [recheck for recheck in self._load_corpus() if recheck.saved.name in names]
         self._night.findings = [recheck.finding for recheck in rechecks]
+        for campaign, measurement in crashes:  # no trial has the load of a measurement
+            self._add_run(campaign, *measurement_as_task(measurement, campaign.suite.name))
         if rechecks:
             self._log(self._context.estimate())
         self._recheck_saved(rechecks, self._context.time_at(1.0))

@@ -8,7 +8,8 @@ partition. A new cluster may not be able to fail over yet, so a failed attempt i
 Before any fault, all clients send a few operations at once, to see which load the system and the clients' process bear.
 
 If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
-If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is.
+If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is. But a leader may
+fence itself after a pause, so its exit is only a warning if the runs pause no node.
 A cluster that neither fails over nor ever holds an election is assumed to have a fixed primary: its failover time is 0.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
@@ -105,7 +106,7 @@ class _NodeExitedError(Exception):
     """Ends the waits of a measurement."""
 
 
-def measure(
+def measure(  # noqa: PLR0913
     plan: Plan,
     components: Components,
     adapter: System,
@@ -114,13 +115,14 @@ def measure(
     rate_hz: float = 0.0,
     *,
     may_restart: bool = True,
+    may_pause: bool = True,
     is_optional: bool = False,
 ) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
     `present` is called with each failed measurement that is stored as a run, to show it to the user. With
     `rate_hz`, the load that the runs will send, the capacity is measured too. Unless a fault `may_restart` a node, the
-    restart time is 0.
+    restart time is 0. Unless one `may_pause` a node, the paused leader may exit.
 
     Raises:
         CrashInMeasurementError: a node exited, and no fault excuses that.
@@ -130,7 +132,7 @@ def measure(
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
         calibration = _Calibration(plan, components, adapter, log, rate_hz)
-        calibration.may_restart = may_restart
+        calibration.may_restart, calibration.may_pause = may_restart, may_pause
         try:
             failover_s, restart_s = calibration.run()
         except (SetupError, RefusedCall):
@@ -145,6 +147,8 @@ def measure(
                 execution,
                 follows_total_outage=calibration.had_total_outage,
             )
+        for message in calibration.tolerated_exits:
+            log(f"warning: after the measurement had paused it, {message}")
         if calibration.failure:
             present(calibration.seal())  # `seal` writes the results and the report of the stored run
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
@@ -181,7 +185,8 @@ class _Calibration:
         self, plan: Plan, components: Components, adapter: System, log: Log, rate_hz: float = 0.0
     ) -> None:
         self.capacity: Capacity | None = None
-        self.may_restart = True
+        self.may_restart = self.may_pause = True
+        self._may_exit: set[str] = set()  # the nodes that got a fault which no run injects
         self.had_total_outage = False
         self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
         self.failure, self.lacks_failover = "", False
@@ -218,7 +223,12 @@ class _Calibration:
     @property
     def crashes(self) -> list[str]:
         """The messages of the exits that no fault excuses."""
-        return unexcused(self._cluster.exits())
+        return unexcused(ended for ended in self._cluster.exits() if ended.node not in self._may_exit)
+
+    @property
+    def tolerated_exits(self) -> list[str]:
+        """The messages of the exits that a run with the chosen faults would not have had."""
+        return unexcused(ended for ended in self._cluster.exits() if ended.node in self._may_exit)
 
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""
@@ -361,7 +371,7 @@ class _Calibration:
         if not (others := [node for node in cluster.client_nodes if node != leader]):
             return 0.0
         paused_ns = cluster.now_ns()
-        await cluster.pause(leader)
+        await self._pause(leader)
         try:
             with waiting(
                 self._log, f"the other nodes to serve every key while the leader {leader} is paused", limit_s
@@ -394,7 +404,7 @@ class _Calibration:
             if not is_serving or (leader := await cluster.leader()) is None:
                 return first_s
             others = [node for node in cluster.client_nodes if node != leader]
-            await cluster.pause(leader)
+            await self._pause(leader)
             try:
                 time_s = await self._served_within(others, first_s / OUTLIER_FACTOR)
             finally:
@@ -403,6 +413,11 @@ class _Calibration:
                 return first_s
             times_s.append(time_s)
         return max(POLL_S, *times_s)
+
+    async def _pause(self, leader: str) -> None:
+        if not self.may_pause:
+            self._may_exit.add(leader)
+        await self._cluster.pause(leader)
 
     def _expects_failover(self) -> bool:
         """Whether the user requires a failover, or the nodes hold elections and that check is not turned off."""

@@ -37,7 +37,6 @@ from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
 from splitbrain.harness.verdict.hints import OPERATOR_HINT
-from splitbrain.nemesis.plan.designs import PARTIAL_OUTAGES
 from splitbrain.nemesis.plan.faults import Degrading, Partition, Pause, Slow
 from splitbrain.nemesis.plan.kinds import KINDS, UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
@@ -63,6 +62,8 @@ RATE_SHARE = 0.5  # a fitted rate is at most this share of the capacity
 PROMPT_WORKLOADS = ("register", "causal", "set", "set-full", "counter", "append", "wr", "bank")
 EXTERNAL_RATE_HZ = 10.0  # the default on a cluster that has other users
 FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
+#: Unless they are aimed, these kinds of fault may stop all nodes at once, as a measurement does.
+TOTAL_OUTAGES = frozenset({"kill", "kill-all", "stop", "crash", "power-loss", "lying-disk", "basic-restart"})
 FITTED_RUN_S_MIN = 5.0  # a shorter run shows an overload as soon as a measurement would
 
 #: The cache keys of optional measurements that have failed. The cause may pass, so only this process remembers them.
@@ -109,24 +110,24 @@ def scale_to_times(choices: Choices) -> dict[str, Any]:
 
 def _may_restart(config: Config) -> bool:
     """Whether a fault may restart a node. In an application any may, since a service exits if it lacks another."""
-    return profile_of(config).has_dependent_roles or bool(_restarting_kinds(config))
-
-
-def _keeps_a_node_up(config: Config) -> bool:
-    return config.nodes > 1 and _restarting_kinds(config).issubset(PARTIAL_OUTAGES)
-
-
-def _restarting_kinds(config: Config) -> set[str]:
-    """Return the base names of the kinds of fault that may restart a node."""
+    if profile_of(config).has_dependent_roles:
+        return True
     catalogue, service = plans.catalogue_of(config), system_of(config).service
     harmless = ("network",) if service is not None and service.clock_exit_message else ("network", "clock")
-    restarting = set()
     for name in _all_kinds(config):
         fault = kind(name, catalogue)
         is_plain = fault.draw_steps is None and fault.base_name in KINDS
         if not (is_plain and (fault.category in harmless or fault.base_name.startswith(("pause", "slow")))):
-            restarting.add(fault.base_name)
-    return restarting
+            return True
+    return False
+
+
+def _may_pause(config: Config) -> bool:
+    return any(name.startswith("pause") for name in _all_kinds(config))
+
+
+def _keeps_a_node_up(config: Config) -> bool:
+    return config.nodes > 1 and TOTAL_OUTAGES.isdisjoint(_all_kinds(config))
 
 
 def _derived_settings(config: Config, timing: Timing) -> dict[str, Any]:
@@ -357,7 +358,7 @@ def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurem
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
-    may_restart = _may_restart(config)
+    may_restart, may_pause = _may_restart(config), _may_pause(config)
     rate_hz = config.rate_hz if config.workload in PROMPT_WORKLOADS else 0.0
 
     def measure() -> Measurement:
@@ -374,10 +375,11 @@ def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurem
             present,
             rate_hz,
             may_restart=may_restart,
+            may_pause=may_pause,
             is_optional=is_optional,
         )
 
-    key = _cache_key(plan) + repr((may_restart, bool(rate_hz)))
+    key = _cache_key(plan) + repr((may_restart, may_pause, bool(rate_hz)))
     if is_optional and key in _failed_keys:
         raise SetupError("this measurement has failed before")
     try:

@@ -26,7 +26,7 @@ from splitbrain.nemesis.target import MemberTraits
 _ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)
 _TOTAL_OUTAGES = ("kill-all", "basic-restart")
 #: A run with only one of these kinds always has a node that works.
-PARTIAL_OUTAGES = (
+_PARTIAL_OUTAGES = (
     "kill-leader", "kill-new-leader", "kill-minority", "kill-bridge", "rolling-restart", "succession-restart",
     "succession-lease",
 )  # fmt: skip
@@ -93,7 +93,7 @@ def without_total_outage(events: Sequence[FaultEvent], nodes: Sequence[str], sur
             f"fault {total[0]!r} kills all nodes, but the adapter sets total_outage_needs_operator; use the fault "
             "kill, or define `recover_from_total_outage`"
         )
-    if len(kinds) == 1 and kinds.issubset(PARTIAL_OUTAGES):
+    if len(kinds) == 1 and kinds.issubset(_PARTIAL_OUTAGES):
         return tuple(events)
     return tuple(filter(None, (_sparing(event, nodes, survivor) for event in events)))
 

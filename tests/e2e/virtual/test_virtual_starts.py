@@ -49,6 +49,14 @@ class NeedsOperator(RaftKv):
         script = f'if [ -e log ] && ! ({has_peer}); then echo no peer to join; exit 1; fi; exec "$@"'
         return ["bash", "-c", script, "bash", *super().start(node)]
 
+class FencesItself(RaftKv):
+    failover_s = None
+
+    def start(self, node):
+        tick = "t=${EPOCHREALTIME/./}; read -t 0.1 <>tick; (( ${EPOCHREALTIME/./} - t < 150000 ))"
+        script = f'mkfifo tick; (while {tick}; do :; done; echo fenced; kill -ABRT $$) & exec "$@"'
+        return ["bash", "-c", script, "bash", *super().start(node)]
+
 class DiesEarly(Logged):
     script = '(sleep 1; echo disk is gone; echo; echo; kill -ABRT $$) & :'
 
@@ -170,13 +178,24 @@ def test_a_node_that_dies_in_the_measurement_fails_the_run(run):
     assert "did not fail over" not in done.stderr
 
 
-@pytest.mark.parametrize("command", [("run",), ("sweep", "--as-stated", "--seeds", 1, "--jobs", 1)])
-def test_an_exit_after_a_total_outage_that_no_fault_causes_is_only_a_warning(cli, project, command):
+@pytest.mark.parametrize(
+    ("command", "fault"),
+    [(("run",), "kill:n2"), (("sweep", "--as-stated", "--seeds", 1, "--jobs", 1), "kill-leader")],
+)
+def test_an_exit_after_a_total_outage_that_no_fault_causes_is_only_a_warning(cli, project, command, fault):
     system = ("--cluster", "virtual", "--nodes", 3, "--system", "db.py:NeedsOperator", "--failover", 1)
-    done = cli(*command, *system, "--fault", "kill-leader", "--time-limit", 8, "--rate", 5, cwd=project)
+    done = cli(*command, *system, "--fault", fault, "--time-limit", 8, "--rate", 5, cwd=project)
     assert done.returncode == 0, done
     assert "no peer to join" in done.stderr
     assert "total_outage_needs_operator" in done.stderr
+
+
+@pytest.mark.parametrize(("fault", "passes"), [("partition", True), ("pause", False)])
+def test_the_exit_of_the_paused_leader_counts_only_if_a_fault_pauses(run, fault, passes):
+    done = run("FencesItself", "--fault", fault, "--time-limit", 6, "--restart", 0)
+    assert (done.returncode == 0) == passes, done
+    assert "fenced" in done.stdout + done.stderr
+    assert ("a node exited while the system was measured" in done.stdout) != passes
 
 
 def test_a_sweep_counts_a_measurement_in_which_nodes_exit(cli, project):
@@ -193,12 +212,16 @@ def test_a_sweep_counts_a_measurement_in_which_nodes_exit(cli, project):
 
 
 @pytest.mark.long
-def test_a_night_saves_a_measurement_in_which_nodes_exit(cli, project):
+def test_a_night_saves_a_measurement_in_which_nodes_exit_and_confirm_counts_it(cli, project, monkeypatch):
     suite = 'cluster = "virtual"\nsystem = "db.py:NeverRestarts"\nnodes = 3\nbasic_checks = false\n'
     (project / "night.toml").write_text(f"[suites.db]\n{suite}")
     done = cli("nightly", "night.toml", "--budget", "1s", "--jobs", 1, "--seed", 1, cwd=project)
     assert done.returncode == 1, done
     assert "cannot recover" in done.stdout
+    # The trials may well miss it, since none has the load of a measurement.
+    monkeypatch.setattr("splitbrain.harness.nightly.night._NightRunner._recheck_saved", mock.Mock())
+    done = cli("confirm", "--config", "night.toml", "--jobs", 1, cwd=project)
+    assert done.returncode == 1, done
 
 
 def test_a_sweep_repeats_no_run_of_an_accepted_bug_and_blank_lines_do_not_name_a_crash(cli, project):
