@@ -401,7 +401,7 @@ class Recheck:
             finding.why, finding.is_crash = result.evidence, result.valid != "invalid"
             self.update_record(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))
         finding.count += 1
-        finding.signature = signature
+        finding.signature = signature = failure.updated_signature(signature)
         self.update_record(signature=signature, version=VERSION, code=self._code, failing_code=self._code)
         if self.failure.check != failure.check:  # an old record has got its signature
             self._plan_trials()

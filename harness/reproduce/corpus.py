@@ -34,6 +34,7 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.words import without_phase
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.config.table import SETTINGS
@@ -250,6 +251,18 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
             if is_same:
                 return signature
         return None
+
+    def updated_signature(self, seen: str) -> str:
+        """Return the signature to store after a sighting. A name without a phase stays, since it covers both phases.
+
+        >>> failure = FailureRecord(suite="", signature="bank: wrong-total (Old)", since="", found_by="")
+        >>> failure.updated_signature("bank: wrong-total during the load (New)")
+        'bank: wrong-total (New)'
+        """
+        stored, new = Signature.parse(self.signature), Signature.parse(seen)
+        if stored.anomaly == without_phase(new.anomaly) != new.anomaly:
+            return str(new._replace(anomaly=stored.anomaly))
+        return seen
 
     def listed_as(self, signature: str) -> str:
         """Return the key of `other_signatures` that matches a signature; "" if there is none."""
