@@ -26,7 +26,7 @@ import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
 
-from splitbrain.harness.systems.contract import Refused, offered_if
+from splitbrain.harness.systems.contract import Refused, offered_if, operation_effects
 
 TRIES = 30
 Values = dict[str, Any]
@@ -96,9 +96,12 @@ class OneKey:
     def _read_for_update(self, db: Any, keys: Sequence[str]) -> Mapping[str, tuple[Any, Any]]:
         """Read the keys before an update. Nothing is written yet, so any error is a definite failure."""
         try:
-            return self.look(db, list(dict.fromkeys(keys)))
+            snapshot = self.look(db, list(dict.fromkeys(keys)))
         except Exception as error:
             raise Refused(f"nothing was seen: {type(error).__name__}: {error}") from error
+        if operation_effects().is_only_accepted:
+            raise Refused("nothing was seen: the body of a 202 may not be the value")
+        return snapshot
 
     # -- registers --------------------------------------------------------------------------------------------------
 

@@ -4,6 +4,7 @@ import gzip
 import json
 import socketserver
 import threading
+from unittest import mock
 
 import pytest
 
@@ -67,6 +68,12 @@ def test_202_is_noticed_in_the_adapters_own_methods(outcome):
     assert outcome("cas", reply(200, b"1"), reply(202), **members) == "accepted"
     assert outcome("write", reply(202), **members) == "accepted"
     assert outcome("read", reply(202), settle_s=1, **members) == "accepted"
+
+
+def test_no_update_is_derived_from_the_body_of_a_202(outcome):
+    put_at = mock.Mock(return_value=True)
+    assert outcome("cas", reply(202, b"1"), put_at=put_at) != "ok"
+    put_at.assert_not_called()
 
 
 @pytest.mark.parametrize("body", [b"", b"please wait"])
