@@ -3,10 +3,12 @@
 import itertools
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import read as read_plan
 from splitbrain.harness.record.results import read_run
 from splitbrain.harness.reproduce import corpus, improvement, trials
@@ -109,6 +111,17 @@ def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(cli, failing, mo
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
     assert "Failed checks" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]
+
+
+@pytest.mark.integration
+def test_a_folder_that_cannot_be_written_keeps_its_plan(cli, failing, tmp_path, monkeypatch):
+    cwd, run = failing
+    record = corpus.FailureRecord(suite="s", signature=run["signature"], since="", found_by="")
+    saved = corpus.save(tmp_path / "failures", record, read_plan(cwd / run["run_dir"] / "plan.json"))
+    monkeypatch.setattr(improvement, "improve", mock.Mock(side_effect=SetupError("it is read-only")))
+    done = cli("shrink", saved.directory, "--budget-s", "0.000001", cwd=tmp_path)
+    assert done.returncode == 1, done
+    assert "keeps its plan (it is read-only)" in done.stdout
 
 
 @pytest.mark.integration
