@@ -9,8 +9,8 @@ ARGS   ?=
 SYSTEM_JOBS ?= 2
 # ARGS may select no test of one half of a tier, for which pytest exits with 5.
 IF_ANY := $(if $(ARGS),|| [ $$? = 5 ])
-# CI lists the slowest tests of each tier.
-PYTEST := $(BIN)/python -m pytest $(if $(CI),--durations=20)
+# CI lists the slowest tests of each tier, and keeps the time of every test in a file.
+PYTEST := $(BIN)/python -m pytest $(if $(CI),--durations=20 -p tests.parts --journal=build/ci-tests.tsv)
 NO_DOCTESTS := $(PYTEST) -o testpaths=tests
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt
 # Options for a sub-make that builds two targets at once, and waits for both even if one fails.
