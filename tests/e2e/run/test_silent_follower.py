@@ -48,6 +48,8 @@ def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_measures_that_a
 def test_a_bare_majority_may_wait_as_long(run):
     done = run("InSync", *MAJORITIES)
     assert done.returncode == 0, done
+    (give_up_s,) = silent_follower._known_times_s().values()
+    assert give_up_s >= 15
 
 
 def test_a_pass_measures_nothing(run, monkeypatch):
