@@ -581,7 +581,8 @@ _LARGE_CATCH_UP = replace(
 )
 MEMBERS_ROUND = (
     _MEMBER_CHANGES,
-    _SNAPSHOTS,
+    # A thread is held at each site only once, and that is wasted unless a steady leader sends a snapshot meanwhile.
+    replace(_SNAPSHOTS, has_backgrounds=False),
     _TRANSFERS,
     _JOINS,
     _CHANGES_AMONG_FOUR,

@@ -78,9 +78,17 @@ def test_each_script_soon_meets_each_background_and_each_value():
     met = {(choices.kind, background_in(choices.config)) for choices in seeds}
     assert met >= set(itertools.product(scripts, ("", *ALL)))
     values = [(choices, choices.config.system_options["pre_vote"]) for choices in seeds[:55]]
-    assert {choices.kind for choices, pre_vote in values if not pre_vote} >= scripts
+    for script in scripts:  # the rare value has a quarter of the weight
+        turns = [choices for choices in seeds if choices.kind == script]
+        assert not all(choices.config.system_options["pre_vote"] for choices in turns[:5]), script
     assert {background_in(choices.config) for choices, pre_vote in values if not pre_vote} == {"", *ALL}
     assert 0.25 < sum(not background_in(choices.config) for choices in seeds) / len(seeds) < 0.5
+
+
+def test_the_first_interrupted_snapshots_have_no_background():
+    sweep = sweep_of("Complete")
+    seeds = [choices for choices in map(sweep.choices, range(27)) if choices.kind == "interrupted-snapshots"]
+    assert [bool(background_in(choices.config)) for choices in seeds] == [False, True]
 
 
 def test_the_size_that_the_user_gave_is_kept_under_each_background():
