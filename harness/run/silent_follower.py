@@ -129,7 +129,8 @@ class _Measurement:
         """Pause a follower, and return the time until a write succeeds; None if none does under this leader."""
         await self._cluster.pause(follower)
         try:
-            await asyncio.sleep(ONSET_S)
+            # Some systems notice the silence only when the follower fails to acknowledge a write.
+            await asyncio.gather(self._write_s(ONSET_S, silent=follower), asyncio.sleep(ONSET_S))
             time_s = await self._write_s(limit_s, silent=follower)
             if time_s is None or await self._leader() != leader:
                 return None

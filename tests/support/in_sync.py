@@ -18,7 +18,8 @@ def is_awaited(follower):
             peer.sendall(b'["copy", 0]' + bytes([10]))
             peer.recv(99)
     except OSError:
-        return time.monotonic() < silent_since.setdefault(follower, time.monotonic()) + float(patience_s)
+        silent_s = time.monotonic() - silent_since.setdefault(follower, time.monotonic())
+        return (mode != "late" or silent_s > 0.5) and silent_s < float(patience_s)
     silent_since.pop(follower, None)
     return False
 
@@ -75,6 +76,12 @@ class InSync(splitbrain.System):
 
     def write(self, db, key, value):
         self.ask(db, "write", key, value)
+
+
+class NoticesLate(InSync):
+    """It goes on until a write has lacked an acknowledgement for half a second."""
+
+    mode = "late"
 
 
 class NeverGivesUp(InSync):

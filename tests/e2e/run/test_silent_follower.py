@@ -52,6 +52,14 @@ def test_a_bare_majority_may_wait_as_long(run):
     assert give_up_s >= 15
 
 
+@LONG
+def test_a_wait_that_begins_late_is_measured_too(run):
+    done = run("NoticesLate", *STALL)
+    assert done.returncode == 0, done
+    (give_up_s,) = silent_follower._known_times_s().values()
+    assert give_up_s >= 15
+
+
 def test_a_pass_measures_nothing(run, monkeypatch):
     monkeypatch.setattr(silent_follower, "give_up_s", mock.Mock(side_effect=AssertionError))
     assert run("InSync", "--fault", "none", "--time-limit", 2).returncode == 0
