@@ -10,7 +10,7 @@ user's other work, as when `--binaries bin` is given in a project's folder. Then
     bin/, lib/                               into the cached image: installations usually have them
     libs/, which the script bin/kvd names    into the cached image
     conf/, notes.txt                         into each container, since they are small
-    datasets/ of 9 GiB, .env                 not at all, unless a program names them
+    datasets/ of 1 GiB, .env                 not at all, unless a program names them and they fit the limits
 
 The user's other files stay out of the image, because they may hold secrets, and each edit would build it again.
 """
@@ -99,19 +99,30 @@ def _select_from(directory: Path, store: Path) -> Selection:
         programs = [entry for entry in _entries(root, store) if entry.is_file()]
     else:
         programs = [directory, *(root / name for name in _USUAL_FOLDERS)]
-    named_folders = [entry for entry in named if entry.is_dir()]
-    in_image = _contents([*programs, *named_folders], store, BYTES_MAX, FILES_MAX)
-    if in_image is None:
+    needed = _contents(programs, store, BYTES_MAX, FILES_MAX)
+    if needed is None:
         raise ConfigError(
             f"the installation of {directory} has more than {BYTES_MAX >> 30} GiB or {FILES_MAX:,} files to copy into "
             "containers; give a directory with only the server, or --image"
         )
 
-    in_containers = [entry for entry in named if entry.is_file()]
+    # A name is only a guess: `$1/data` in a script need not mean the root's `data`. So its size rejects nothing.
+    room = (BYTES_MAX - needed.size_bytes, FILES_MAX - len(needed.paths))
+    folders = [entry for entry in named if entry.is_dir() and entry not in programs]
+    in_image = needed.paths + _smallest_that_fit(folders, store, *room)
+    in_containers = _smallest_that_fit(filter(Path.is_file, named), store, *room)
     if not Path.home().is_relative_to(root):  # a home directory is too private to copy on a guess
-        unnamed = [entry for entry in _entries(root, store) if entry not in (*programs, *named)]
-        in_containers += _smallest_that_fit(unnamed, store)
-    return Selection(in_image.paths, in_containers)
+        unnamed = [
+            entry
+            for entry in _entries(root, store)
+            if entry not in (*programs, *named) and _is_visible(entry)
+        ]
+        in_containers += _smallest_that_fit(unnamed, store, UNNAMED_BYTES_MAX, UNNAMED_FILES_MAX)
+    return Selection(in_image, in_containers)
+
+
+def _is_visible(entry: Path) -> bool:
+    return not entry.name.startswith(".") and entry.name not in _SKIPPED_FOLDERS
 
 
 def _is_shared(directory: Path, root: Path) -> bool:
@@ -157,21 +168,19 @@ def _names_in(program: bytes) -> list[str]:
     return [name.decode() for name in re.findall(pattern, program)]
 
 
-def _smallest_that_fit(entries: Iterable[Path], store: Path) -> list[Path]:
-    """Return the contents of as many visible entries as fit the limits for unnamed ones, the smallest first."""
+def _smallest_that_fit(entries: Iterable[Path], store: Path, bytes_max: int, files_max: int) -> list[Path]:
+    """Return the contents of as many entries as fit the limits, the smallest first."""
     candidates = []
     for entry in entries:
-        if entry.name.startswith(".") or entry.name in _SKIPPED_FOLDERS:
-            continue
-        contents = _contents([entry], store, UNNAMED_BYTES_MAX, UNNAMED_FILES_MAX)
+        contents = _contents([entry], store, bytes_max, files_max)
         if contents is not None:
             candidates.append(contents)
 
     paths: list[Path] = []
     size_bytes = 0
     for contents in sorted(candidates, key=lambda candidate: candidate.size_bytes):
-        has_room = size_bytes + contents.size_bytes <= UNNAMED_BYTES_MAX
-        if has_room and len(paths) + len(contents.paths) <= UNNAMED_FILES_MAX:
+        has_room = size_bytes + contents.size_bytes <= bytes_max
+        if has_room and len(paths) + len(contents.paths) <= files_max:
             paths += contents.paths
             size_bytes += contents.size_bytes
     return paths

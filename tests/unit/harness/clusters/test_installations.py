@@ -106,6 +106,14 @@ def test_a_limit_first_leaves_out_data_and_then_rejects_the_installation(root, m
         selected(root)
 
 
+@pytest.mark.parametrize("large", ["data/table", "data"])
+def test_an_entry_that_a_script_seems_to_name_is_left_out_if_it_is_too_large(root, monkeypatch, large):
+    monkeypatch.setattr(installations, "BYTES_MAX", 99)
+    create(root, {"bin/db": "exec $base/libs/db $1/data", "libs/db": "x", large: "x" * 100})
+    monkeypatch.chdir(root)
+    assert selected(root) == [{"bin/db", "libs/db"}, set()]
+
+
 def test_the_programs_of_the_operating_system_are_not_copied():
     with pytest.raises(ConfigError, match="would replace a container's own"):
         installations.select(Config(binaries="/usr/bin"))
