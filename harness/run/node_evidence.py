@@ -48,14 +48,14 @@ def on_other_keys(request: PlannedOp) -> Iterator[PlannedOp]:
     """Yield the request with many other keys, so that some belong to each shard: by hash, range or final number.
 
     >>> keys = [other.key for other in on_other_keys(PlannedOp(at_us=0, worker=0, f="read", key="k1"))]
-    >>> keys[8:12], keys[62:66]
-    (['8k1', '9k1', 'ak1', 'bk1'], ['k17', 'k149', 'k1343', 'k12401'])
+    >>> keys[8:12], keys[70:75]
+    (['8k1', '9k1', 'ak1', 'bk1'], ['k18', 'k19', 'k149', 'k1343', 'k12401'])
     """
     if isinstance(request.key, str):
         for letter in string.digits + string.ascii_letters:
             yield replace(request, key=letter + request.key)
-        for exponent in range(1, 11):
-            yield replace(request, key=f"{request.key}{7**exponent}")
+        for number in (*range(10), *(7**exponent for exponent in range(2, 11))):
+            yield replace(request, key=f"{request.key}{number}")
 
 
 class NodeEvidence:

@@ -6,7 +6,7 @@ To get it, a *probe* sends a request to one node alone, through the system's *ad
 
 A fault may put a working node out of service for good, so the nodes are looked at twice:
 
-    before the first fault   each node that has not answered the load gets a read, and its traffic is noted
+    before the first fault   each node's traffic is noted, and one that has not answered the load gets a read
     after the final reads    `harness.run.node_evidence` decides, with what is known by then
 """
 
@@ -67,8 +67,9 @@ class NodeProbe:
         """Probe until each node has been reached, has peer traffic, or is one whose traffic cannot be seen."""
         halfway_to_faults_s = [event.start_ms / 1000 / 2 for event in self._run.plan.faults]
         await asyncio.sleep(min([FIRST_PROBE_S, *halfway_to_faults_s]))
-        # Nodes that serve no clients get no probe, so their traffic is their only evidence.
-        await self._note_traffic(node for node in self._nodes if node not in self._run.client_nodes)
+        await self._note_traffic(
+            self._nodes
+        )  # also of those that have answered, perhaps through another node
         while True:  # the end of the load cancels this
             self._note_answers()
             if self._unreached:

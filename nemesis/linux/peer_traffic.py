@@ -22,8 +22,10 @@ SCRIPT = (
     "cat /proc/net/tcp /proc/net/snmp; cat /proc/net/tcp6 /proc/net/snmp6 2>/dev/null; "
     "ss -OHtnie state established 2>/dev/null | sed 's/^/ss /'\n"
 )
-#: Prints the counters of one node's interfaces.
-PACKETS_SCRIPT = "cat /proc/net/dev\n"
+#: Prints the counters of one node's interfaces and protocols.
+PACKETS_SCRIPT = "cat /proc/net/dev /proc/net/snmp\n"
+#: The counters of packets that refuse a peer, or that a peer has refused. A dead replica sends those too.
+_REFUSALS = (("Tcp", "OutRsts"), ("Tcp", "AttemptFails"), ("Icmp", "OutDestUnreachs"))
 ESTABLISHED, TIME_WAIT, LISTEN = "01", "06", "0A"  # the states of a socket, as /proc/net/tcp prints them
 TIME_WAIT_S = 60  # how long the kernel lists a connection after closing it
 TICKS_PER_S = 100  # the unit of the timers in /proc/net/tcp
@@ -77,17 +79,25 @@ def has_peer_traffic(
 
 
 def packets_sent(table: str) -> int:
-    r"""Return how many packets have left a node, from the output of `PACKETS_SCRIPT`.
+    r"""Return how many packets have left a node, apart from refusals, from the output of `PACKETS_SCRIPT`.
 
-    >>> packets_sent("lo: 90 9 0 0 0 0 0 0 90 9 0\neth0: 500 5 0 0 0 0 0 0 700 7 0")
-    7
+    >>> interfaces = "lo: 90 9 0 0 0 0 0 0 90 9 0\neth0: 500 5 0 0 0 0 0 0 700 7 0"
+    >>> packets_sent(interfaces + "\nIp: Forwarding\nIp: 1\nTcp: InErrs OutRsts\nTcp: 1 2")
+    5
     """
     total = 0
-    for line in table.splitlines():
+    interfaces, _, _protocols = table.partition("\nIp:")
+    for line in interfaces.splitlines():
         interface, colon, counters = line.partition(":")
         if colon and interface.strip() != "lo":
             total += int(counters.split()[9])  # eight counters for receiving, then bytes and packets sent
-    return total
+    return total - sum(_counter(table, protocol, name) for protocol, name in _REFUSALS)
+
+
+def _counter(table: str, protocol: str, name: str) -> int:
+    """Read a counter of /proc/net/snmp, where each protocol has a line of names and one of values."""
+    rows = [line.split() for line in table.splitlines() if line.startswith(f"{protocol}:")]
+    return int(dict(zip(*rows, strict=True)).get(name, 0)) if rows else 0
 
 
 def _connections(table: str, within_s: float) -> list[_Socket]:

@@ -8,14 +8,19 @@ import splitbrain
 SERVER = """
 import json, socket, sys, time, _thread
 mode, address, primary, *others = sys.argv[1:]
-data, lock = {}, _thread.allocate_lock()
+data, links, lock = {}, [], _thread.allocate_lock()
 
 def answer(f, key, value=None):
     if f == "copy":
         data[key] = value
+    elif f == "retire":
+        others.clear()
+        for link in links:
+            link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1]) + bytes(7))
+            link.close()
     elif mode.endswith("shards"):  # with "two shards", the last node owns no key
         owners = [primary, *others][: 2 if mode == "two shards" else None]
-        if address != owners[sum(key.encode()) % len(owners)]:
+        if address != owners[sum(key[-1 if mode == "numbered shards" else 0 :].encode()) % len(owners)]:
             return "moved"
         data[key] = value if f == "write" else data.get(key)
     elif address != primary and mode not in ("readable", "independent"):
@@ -24,11 +29,13 @@ def answer(f, key, value=None):
         if address != primary and mode != "independent":
             return "read-only"
         data[key] = value
-        for other in others if mode in ("standby", "readable", "resets") else ():
+        for other in others if mode in ("standby", "readable", "resets", "wrong port", "links") else ():
             try:
-                with socket.create_connection((other, 7000), 0.1) as peer:
+                with socket.create_connection((other, 7000 + (mode == "wrong port")), 0.1) as peer:
                     peer.sendall(json.dumps(["copy", key, value]).encode() + bytes([10]))
                     peer.recv(99)
+                    if mode == "links":
+                        links.append(peer.dup())
                     if mode == "resets":
                         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1]) + bytes(7))
             except OSError:
@@ -108,6 +115,27 @@ class DetachedBehindDriver(AlwaysPrimary):
     mode = "detached"
 
 
+class WrongPort(Standbys):
+    """The kernels of the standbys refuse each connection of the primary."""
+
+    mode = "wrong port"
+
+
+class WrongPortBehindDriver(AlwaysPrimary):
+    mode = "wrong port"
+
+
+class Retires(AlwaysPrimary):
+    """Its fault ends the replication for good, and leaves no socket behind."""
+
+    mode = "links"
+
+    @splitbrain.fault(aim="one", removes=True)
+    def retire(self, node):
+        with self.connect(node, 1) as db:
+            self.ask(db, "retire", "")
+
+
 class IdleConnections(Standbys):
     """Each standby connects to the primary, and never gets any data."""
 
@@ -133,6 +161,12 @@ class UnusedShard(Standbys):
 
 class DeclaredUnusedShard(UnusedShard):
     serves_with_majority = False
+
+
+class NumberedShards(Standbys):
+    """The last digit of a key chooses its shard."""
+
+    mode, serves_with_majority = "numbered shards", False
 
 
 class DeclaredDetached(Detached):

@@ -1,5 +1,7 @@
 """A pass has evidence from every node, and no step of `verify` passes without its precondition."""
 
+import json
+
 import pytest
 
 from tests.support import standbys
@@ -34,6 +36,8 @@ def test_a_silent_node_is_named_and_must_talk_to_its_peers(run, tmp_path, cluste
     ("adapter", "code", "is_named"),
     [
         ("DetachedBehindDriver", 2, True),
+        ("WrongPort", 2, True),
+        pytest.param("WrongPortBehindDriver", 2, True, marks=LONG),
         pytest.param("IdleConnections", 2, True, marks=LONG),
         ("RoutedShards", 0, False),
         ("ResetConnections", 0, False),
@@ -56,6 +60,20 @@ def test_a_shard_without_a_key_in_use_passes_unless_it_looks_like_a_dead_replica
     assert done.returncode == code, done.stdout
     assert ("set `serves_with_majority = False`" in done.stdout) == (code == 2)
     assert "waited for a majority" not in done.stdout  # these nodes never talk to each other
+
+
+def test_probes_reach_a_shard_that_has_the_even_numbers(run):
+    done = run("NumberedShards", "--nodes", 2, "--keys", 1, "--time-limit", 1)
+    assert (done.returncode, "never answered" in done.stdout) == (0, False), done.stdout
+
+
+@pytest.mark.system
+def test_a_replica_that_a_fault_removes_has_taken_part(run, tmp_path):
+    fault = {"fault": "custom", "aim": "named", "nodes": ["n3"], "name": "retire"}
+    event = {"id": "a", "start_ms": 2500, "stop_ms": 2600, "fault": fault, "kind": "retire"}
+    (tmp_path / "faults.json").write_text(json.dumps([event]))
+    done = run("Retires", "--fault-plan", "faults.json", "--time-limit", 4, cluster="local")
+    assert done.returncode == 0, done
 
 
 def test_nodes_without_a_client_are_asked_too(run):
