@@ -104,6 +104,11 @@ class Background:
         return replace(focus, background=self.fault, nodes=self.nodes or focus.nodes)
 
 
+def _may_slow_down_syncs(sweep: Sweep) -> bool:
+    has_disk = sweep.system.persists_data and "disk" not in sweep.system.inapplicable_faults
+    return has_disk and not sweep.why_not_virtual()
+
+
 def _may_lose_quorum(sweep: Sweep) -> bool:
     """A script's cut comes on top of a lasting one, so that for a moment no majority may be left."""
     return not (sweep.why_no_leader_changes() or sweep.why_no_total_outage())
@@ -118,11 +123,7 @@ def _may_remove_absent_node(sweep: Sweep) -> bool:
 NO_BACKGROUND = Background(name="none", weight=3)
 BACKGROUNDS = (
     NO_BACKGROUND,
-    Background(
-        name="slow-syncs",
-        suits=lambda sweep: sweep.system.persists_data and not sweep.why_not_virtual(),
-        weight=3,
-    ),
+    Background(name="slow-syncs", suits=_may_slow_down_syncs, weight=3),
     Background(name="removal", suits=_may_remove_absent_node, nodes=(4, 5)),
     Background(name="partial-partition", suits=_may_lose_quorum, nodes=(3, 3, 3, 5)),
     Background(name="absence", suits=_may_lose_quorum, nodes=(5,)),

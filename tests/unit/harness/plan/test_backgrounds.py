@@ -26,6 +26,10 @@ class Fragile(sweep_adapters.WithLeader):
     total_outage_needs_operator = True
 
 
+class Diskless(sweep_adapters.WithLeader):
+    inapplicable_faults = {"disk": "its data is in a remote store"}  # noqa: RUF012
+
+
 @pytest.fixture(autouse=True)
 def machine():
     with any_machine():
@@ -58,6 +62,7 @@ def test_values_keep_their_weights_and_all_pairs_come_early():
         ("Complete", {"cluster": "local"}, {*PARTITIONS, "removal"}),
         ("Complete", {"faults": ["kill", "partition"]}, set()),
         ("WithLeader", {}, {*PARTITIONS, "slow-syncs"}),
+        ("Diskless", {}, PARTITIONS),
         ("Fragile", {}, {"slow-syncs"}),
         ("Leaderless", {}, {"slow-syncs"}),
         ("Single", {}, set()),
