@@ -117,9 +117,11 @@ def transfers(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) 
             start_ms, start_ms + gap_ms / 2, Membership(aim="follower", nodes=successor, change="transfer")
         )
 
+    # The absent node must not lead when it is paused. The aim "follower" never falls back on the last of the nodes.
+    present, absent = nodes[:-1], (nodes[-1],)
     for number in range(TRANSFERS):
-        yield transfer((number + 0.5) * gap_ms, shuffled(random, nodes)[:1])
-    start_ms, absent = (TRANSFERS + 0.5) * gap_ms, shuffled(random, nodes)[:1]
+        yield transfer((number + 0.5) * gap_ms, shuffled(random, present)[:1])
+    start_ms = (TRANSFERS + 0.5) * gap_ms
     yield Step(start_ms - gap_ms / 20, span_ms, Pause(aim="follower", nodes=absent))
     yield transfer(start_ms, absent)
     cut_ms = (start_ms + span_ms) / 2 - 1.5 * gap_ms  # each half then has time for a stall
