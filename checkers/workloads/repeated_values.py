@@ -127,8 +127,13 @@ class _Steps:
             )
         if views is None:
             return None
-        labelled.views = views
-        return self._pass_of_likely_choices()
+        replayed_views, labelled.views = labelled.views, views
+        verdict = self._pass_of_likely_choices()
+        if (
+            self._is_rewritten
+        ):  # only the replay knows blind deletes and listed keys, so the search starts from it
+            labelled.views = replayed_views
+        return verdict
 
     def _pass_of_likely_choices(self) -> Verdict | None:
         with collector_paused():

@@ -164,3 +164,9 @@ def test_all_models_agree_with_brute_force(seeds):
         assert not wrong, (seed, wrong[0][0], wrong[0][2].lines())
         verdicts.update(told)
     assert verdicts == {"valid", "invalid"}
+
+
+def test_a_failed_order_does_not_spoil_the_start_of_the_search():
+    """The history is from a correct store. Neither guess fits it, but that of the replay is close."""
+    history = read_history(Path(__file__).with_name("blind_deletes.jsonl"))
+    assert check(history, "causal", budget=Budget(configurations=100_000)).valid == "valid"
