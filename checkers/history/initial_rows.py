@@ -90,10 +90,11 @@ def with_rows_written(history: History, f: str) -> History:
             key = as_integer(name)  # 7 for "7"
         else:
             key = name
+        result = None if "previous_values" in history.ignored else value  # it found no row
         for kind in ("invoke", "ok"):
             # If times order the events (`timed`), the writes must be earlier too. The index is negative.
             time_ns = first_time_ns + index if history.timed else first_time_ns
-            writes.append(Op(index, time_ns, writer, kind, f, key, value))
+            writes.append(Op(index, time_ns, writer, kind, f, key, value if kind == "invoke" else result))
             index += 1
 
     written = history.with_lines([*writes, *history.lines])

@@ -146,9 +146,10 @@ def interpret(
         HistoryError: a mapped field has a value that does not fit its role.
         SampleError: the sample is not enough.
     """
-    if not (columns or mapping.sources or omitted.ZEROS in mapping.ignored or needs_interpretation(events)):
+    if not (columns or mapping.sources or changes_results(mapping) or needs_interpretation(events)):
         return Interpretation(events)
     fields = _Fields(events, columns, source, where, mapping, is_whole=is_whole, sample=sample)
+    fields.clear_repeated_arguments()
     fields.restore_flags(mapping)
     if mapping.terms is None:
         fields.assumptions += scan_bounds.apply_bounds(fields, mapping)
@@ -156,6 +157,11 @@ def interpret(
     fields.apply_certain()
     rest = UnusedFields(fields.events, fields.columns, where, is_whole=is_whole, sample=sample)
     return Interpretation(fields.events, tuple(fields.notes), (*fields.assumptions, *rest.unused()))
+
+
+def changes_results(mapping: FieldMapping) -> bool:
+    """Whether the user has declared something that changes results, even in a file without extra fields."""
+    return omitted.ZEROS in mapping.ignored or "previous_values" in mapping.ignored
 
 
 def needs_interpretation(events: Sequence[Op]) -> bool:
@@ -248,6 +254,20 @@ class _Fields(FieldTable):
                 self.notes.append(
                     f'the field "{name}" is only true or missing, so missing was taken as false'
                 )
+
+    @property
+    def _has_previous_values(self) -> bool:
+        """Whether whole records are declared to have in a field what each write has found."""
+        return self.is_whole and self.terms is None and "previous_values" in self.ignored
+
+    def clear_repeated_arguments(self) -> None:
+        """The completion of a whole record's write repeats its argument, which must not pass for a previous value."""
+        if not self._has_previous_values:
+            return
+        self.need_all_events()
+        for position in self.ok_positions():
+            if self.events[position].f in WRITES:
+                self.events[position] = replace(self.events[position], value=None)
 
     def apply_mapping(self, mapping: FieldMapping) -> None:
         """Apply the fields to which the user gave a role (rule 1)."""
@@ -693,7 +713,7 @@ class _Fields(FieldTable):
                 for op, value in zip(self.events, self.columns[name], strict=True)
             ]
             self._doubt_echoed_increments(name)
-            echoes = self._echoed_writes(self.columns[name])
+            echoes = set() if self._has_previous_values else self._echoed_writes(self.columns[name])
             self._doubt_echoed_writes(self.columns[name], echoes)
             found = self._values_found_by_creations(self.columns[name])
             for position in self.ok_positions():

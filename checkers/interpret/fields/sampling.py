@@ -42,11 +42,11 @@ from splitbrain.checkers.interpret.fields import EXTRA_ROLES, RESERVED, FieldMap
 from splitbrain.checkers.interpret.fields.extras import (
     MAYBE,
     Interpretation,
+    changes_results,
     interpret,
     needs_interpretation,
 )
 from splitbrain.checkers.interpret.fields.field_table import Columns, Sample, SampleError
-from splitbrain.checkers.interpret.fields.omitted import ZEROS
 from splitbrain.checkers.interpret.fields.operands import (
     LAYOUTS_MAX,
     CodedColumn,
@@ -70,7 +70,7 @@ def interpret_columns(
     codes = {name: column.codes for name, column in columns.items() if isinstance(column, CodedColumn)}
     assert isinstance(lines, Events), "a scanner has read them"
     assert len(codes) == len(columns), "a scanner has read them"
-    is_mapped = ZEROS in mapping.ignored or any(source.role in EXTRA_ROLES for source in mapping.sources)
+    is_mapped = changes_results(mapping) or any(source.role in EXTRA_ROLES for source in mapping.sources)
     # Fields such as a latency cannot change an event, so they are only reported.
     are_annotations = all(map(is_annotation, codes)) and not may_have_bounds(codes, lines.samples)
     if not is_mapped and are_annotations and not needs_interpretation(lines.samples):

@@ -2,7 +2,7 @@
 
 Rules of this module
     1. Integers are nanoseconds and decimals are seconds, unless the name of the column has a unit. Whole decimals that
-       are too large for seconds, such as 1.7e18, are nanoseconds too.
+       are too large for seconds, such as 1.7e18, or too far apart, are nanoseconds too.
     2. Dates and times of day may be in ISO 8601, or in the formats of spreadsheets and logs. Durations may have units.
     3. An ambiguous spelling, such as ``01/02/2026`` or ``1,005``, is read in one way for the whole column. If several
        ways remain possible, they must give the same order.
@@ -43,6 +43,8 @@ _NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "da
 _EXPONENT_MAX = 100
 #: As seconds since 1970, this is the year 2096.
 _SECONDS_MAX = 4 * 10**9
+#: As seconds, this is a history of almost four months; as nanoseconds, of 10 ms.
+_SPAN_SECONDS_MAX = 10**7
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
 _TIME_NAME = lazy_pattern(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
 
@@ -217,10 +219,16 @@ def _to_nanoseconds(numbers: Sequence[Any], unit: int) -> list[int | None]:
     """Convert numbers to nanoseconds, inferring a missing unit by rule 1."""
     known = [value for value in numbers if value is not None]
     if not unit:
-        are_whole = all(value == int(value) for value in known)
         are_integers = all(type(value) is int for value in known)
-        unit = 1 if are_integers or (are_whole and max(map(abs, known)) >= _SECONDS_MAX) else 10**9
+        unit = 1 if are_integers or _are_whole_nanoseconds(known) else 10**9
     return [None if value is None else _billionths(value) * unit // 10**9 for value in numbers]
+
+
+def _are_whole_nanoseconds(numbers: Sequence[Any]) -> bool:
+    if any(value != int(value) for value in numbers):
+        return False
+    first, last = int(min(numbers)), int(max(numbers))
+    return max(-first, last) >= _SECONDS_MAX or last - first >= _SPAN_SECONDS_MAX
 
 
 def _billionths(value: float | Decimal) -> int:

@@ -188,6 +188,14 @@ def test_the_unit_of_a_converted_time_follows_its_type(run, tmp_path, time, code
     assert ("count as nanoseconds" in output) == bool(code)
 
 
+def test_whole_converted_floats_that_would_span_years_as_seconds_are_nanoseconds(run, tmp_path):
+    own = tmp_path / "own.py"
+    own.write_text(EXPIRING.format(time="record['ms'] * 1e6"))
+    log = [("set", 100, True), ("probe", 500, False)]  # it has expired far too soon
+    text = "".join(json.dumps({"f": f, "ms": ms, "alive": alive}) + "\n" for f, ms, alive in log)
+    assert run("log.jsonl", text, "--model", f"{own}:Expiring", "--convert", f"{own}:convert")[0] == 1
+
+
 def test_a_converted_float_in_time_ns_is_nanoseconds(tmp_path):
     (tmp_path / "log.txt").write_text("invoke 5\nok 12\n")
 
@@ -351,3 +359,29 @@ def test_a_draft_has_a_column_that_is_always_empty(run):
     code, output = run("log.csv", "date,verb,path,body,response\nMon,PUT,/a,1,\nTue,GET,/a,,\n")
     assert code == 254
     assert '"response"' in output.partition("A converter for this file")[2]
+
+
+PUT_X = {"f": "put", "value": "x"}
+
+
+@pytest.mark.parametrize(
+    ("log", "options", "code"),
+    [
+        ([PUT_X | {"result": "w"}], ["--initial", '{"k": "w"}'], 0),
+        ([PUT_X | {"result": None}], ["--initial", '{"k": "w"}'], 1),
+        ([PUT_X | {"result": None}, {"f": "cas", "value": ["x", "x"], "result": "x"}], [], 0),
+        ([PUT_X | {"result": None}], [], 0),
+        ([PUT_X], [], 0),
+        ([PUT_X | {"result": "x"}], [], 1),
+        ([PUT_X | {"result": None}, PUT_X | {"result": None}], [], 1),
+        ([PUT_X | {"result": None}, PUT_X | {"result": "x"}], [], 0),
+    ],
+)
+def test_declared_previous_values_are_only_those_of_the_file(run, log, options, code):
+    records = [
+        one | {"process": 0, "key": "k", "start": 2 * at, "end": 2 * at + 1}
+        for at, one in enumerate([*log, {"f": "get", "result": "x"}])
+    ]
+    text = "".join(json.dumps(one) + "\n" for one in records)
+    declared = ("--model", "kv-with-results", "--assume", "previous-values")
+    assert run("log.jsonl", text, *declared, *options)[0] == code
