@@ -164,17 +164,20 @@ def redisraft_fix(fix: str, parent: str, signature: str, **evidence: str) -> dic
     return {f"redisraft-{fix}": Row(signature, affected, control, **evidence)}
 
 
-def reverted_fixes(system: str, *commits: str) -> dict[str, Row]:
-    """Return the rows of a library's fixes. Any failure counts, so the control must pass."""
+def reverted_fixes(system: str, *commits: str, signature: str = "", logged: str = "") -> dict[str, Row]:
+    """Return the rows of a library's fixes. By default any failure counts, so the control must pass."""
     options = f"--cluster virtual --system {system} --binaries {{DIR}}/builds/{system}"
     return {
-        f"{system}-{commit}": Row("", Subject(f"{options}-{commit}"), Subject(options)) for commit in commits
+        f"{system}-{commit}": Row(signature, Subject(f"{options}-{commit}"), Subject(options), logged=logged)
+        for commit in commits
     }
 
 
 ROWS = {
-    **reverted_fixes("hashicorp_raft", "42d3446", "62eaa1c", "f2fdbd6", "1660e03", "fe8cdcd"),
-    **reverted_fixes("nuraft", "c0c8105", "f9c7462", "dd65d03"),
+    **reverted_fixes("hashicorp_raft", "42d3446", "62eaa1c", "f2fdbd6", "fe8cdcd"),
+    **reverted_fixes("hashicorp_raft", "1660e03", logged="failed to load any existing snapshots"),
+    **reverted_fixes("nuraft", "f9c7462", "dd65d03"),
+    **reverted_fixes("nuraft", "c0c8105", signature="updates stall"),
     **redisraft_fix("634d9a5", "1b3fbf6", "CLIENT_BLOCKED", logged=r"\(raft_apply_entry\+"),
     # Stale reads after a removal have another cause.
     **redisraft_fix("1149155", "e101cce", "stale read", command="^(?!.*membership)"),
