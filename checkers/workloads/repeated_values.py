@@ -129,9 +129,8 @@ class _Steps:
             return None
         replayed_views, labelled.views = labelled.views, views
         verdict = self._pass_of_likely_choices()
-        if (
-            self._is_rewritten
-        ):  # only the replay knows blind deletes and listed keys, so the search starts from it
+        # Only the replay knows blind deletes and keys without values, so the search starts from its guess.
+        if self._is_rewritten:
             labelled.views = replayed_views
         return verdict
 

@@ -67,9 +67,8 @@ class NodeProbe:
         """Probe until each node has been reached, has peer traffic, or is one whose traffic cannot be seen."""
         halfway_to_faults_s = [event.start_ms / 1000 / 2 for event in self._run.plan.faults]
         await asyncio.sleep(min([FIRST_PROBE_S, *halfway_to_faults_s]))
-        await self._note_traffic(
-            self._nodes
-        )  # also of those that have answered, perhaps through another node
+        # Include the nodes that have answered, since another may have done so in their place.
+        await self._note_traffic(self._nodes)
         while True:  # the end of the load cancels this
             self._note_answers()
             if self._unreached:
