@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from typing import Any
 
-from splitbrain.checkers.history import READS, History, Op
+from splitbrain.checkers.history import READS, History, Op, OpType
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.key_order import as_integer
 from splitbrain.checkers.history.scans import RANGE_NAMES, has_integer_keys
@@ -65,7 +65,34 @@ def with_rows_written(history: History, f: str) -> History:
     if rows is None:
         return history
 
-    # The rows name their keys by texts, but each write must use the key as the history spells it, such as 7 or :x.
+    keys = _keys_of(rows, client_events)
+    if keys is None:
+        return history
+
+    writer = 1 + max(int(op.process) for op in client_events)  # a process that the history does not have
+    index = -2 * len(rows)  # the recorded events keep their indexes, so these count up to -1
+    first_time_ns = history.lines[0].time_ns
+    writes: list[Op] = []
+    for name, value in rows.items():
+        result = value
+        if "previous_values" in history.ignored:  # then the write reports that it found no row
+            result = None
+        events: tuple[tuple[OpType, Any], ...] = (("invoke", value), ("ok", result))
+        for kind, shown in events:
+            time_ns = first_time_ns
+            if history.timed:  # times order the events, so the writes must be earlier too
+                time_ns += index
+            writes.append(Op(index, time_ns, writer, kind, f, keys[name], shown))
+            index += 1
+
+    written = history.with_lines([*writes, *history.lines])
+    written.initial = None
+    written.notes += (f"process {writer} stands for --initial, and writes its rows at negative indexes",)
+    return written
+
+
+def _keys_of(names: Iterable[str], client_events: Iterable[Op]) -> dict[str, Any] | None:
+    """Return each row's key as the history spells it, such as 7 or :x; None if it has neither keys nor ranges."""
     keys_by_name: dict[str, Any] = {}
     ranges = []  # the arguments of scans, and of deletes of ranges
     for op in client_events:
@@ -75,32 +102,19 @@ def with_rows_written(history: History, f: str) -> History:
         elif op.key is not None:
             keys_by_name[str(op.key).removeprefix(":")] = op.key
     if not keys_by_name and not ranges:
-        return history
+        return None
+
     # A scan may list a row that no other operation names. That key must have the type of the others.
     has_integers = bool(ranges) and has_integer_keys(list(keys_by_name.values()), ranges)
-
-    writer = 1 + max(int(op.process) for op in client_events)  # a process that the history does not have
-    index = -2 * len(rows)  # the recorded events keep their indexes, so these count up to -1
-    first_time_ns = history.lines[0].time_ns
-    writes: list[Op] = []
-    for name, value in rows.items():
+    keys: dict[str, Any] = {}
+    for name in names:
         if name in keys_by_name:
-            key = keys_by_name[name]
+            keys[name] = keys_by_name[name]
         elif has_integers:
-            key = as_integer(name)  # 7 for "7"
+            keys[name] = as_integer(name)  # 7 for "7"
         else:
-            key = name
-        result = None if "previous_values" in history.ignored else value  # it found no row
-        for kind in ("invoke", "ok"):
-            # If times order the events (`timed`), the writes must be earlier too. The index is negative.
-            time_ns = first_time_ns + index if history.timed else first_time_ns
-            writes.append(Op(index, time_ns, writer, kind, f, key, value if kind == "invoke" else result))
-            index += 1
-
-    written = history.with_lines([*writes, *history.lines])
-    written.initial = None
-    written.notes += (f"process {writer} stands for --initial, and writes its rows at negative indexes",)
-    return written
+            keys[name] = name
+    return keys
 
 
 def _observed_values(events: Iterable[Op]) -> Iterator[Any]:
