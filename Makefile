@@ -6,7 +6,7 @@ BIN    := $(VENV)/bin
 JOBS   ?= auto
 ARGS   ?=
 # Most system tests only wait for their clusters, so several run at once.
-SYSTEM_JOBS ?= 2
+SYSTEM_JOBS ?= 3
 # ARGS may select no test of one half of a tier, for which pytest exits with 5.
 IF_ANY := $(if $(ARGS),|| [ $$? = 5 ])
 # CI lists the slowest tests of each tier, and keeps the time of every test in a file.

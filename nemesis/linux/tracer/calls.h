@@ -131,6 +131,7 @@ wait_handler await_sleep, await_in_kernel;
 
 /* waits.c */
 struct watch *watch(struct thread *thread, int descriptor, short events);
+short poll_copy(int copy, short events);
 short ready_events(const struct watch *watched);
 uint64_t signalfd_pending(struct thread *thread);
 enum wait park(struct thread *thread);

@@ -55,6 +55,12 @@ void watch_closely(void) {
   set_watch(true);
 }
 
+/* Call this before polling a descriptor of the program. A signalfd is readable for whoever has one of its signals
+ * pending, so the tracer's timer must not expire meanwhile. `check_control` starts it again. */
+void prepare_to_poll(void) {
+  if (signalfd_signals & SIGNAL_BIT(SIGALRM)) set_watch(false);
+}
+
 void open_control(int descriptor) {
   control = descriptor;
   if (fcntl(control, F_SETFD, FD_CLOEXEC) != 0) fail("use its control socket");
@@ -66,6 +72,7 @@ void open_control(int descriptor) {
 
 /* Shuts down if the simulator has closed the socket during a step. */
 void check_control(void) {
+  set_watch(true);
   if (!is_watch_due) return;
   is_watch_due = false;
   if (poll(&(struct pollfd){control, POLLRDHUP, 0}, 1, 0) > 0) shut_down(0);

@@ -138,6 +138,7 @@ enum wait await_epoll(struct thread *thread) {
   collect_closed_sockets();
   const struct watch *epoll = signalfd_pending(thread) == 0 ? watch(thread, arg(thread, 1), POLLIN) : NULL;
   if (epoll == NULL) return WAIT_IN_KERNEL;
+  prepare_to_poll();
   int count = epoll_wait(epoll->duplicate->copy, events, space < EVENTS_MAX ? space : EVENTS_MAX, 0);
   if (count == 0) return park(thread);
   complete_call(thread, count < 0 ? -errno : return_events(thread, count));

@@ -13,10 +13,6 @@ static bool may_block(struct thread *thread, int copy) {
          !is_nonblocking(copy);
 }
 
-static bool is_ready(int copy, short events) {
-  return TEMP_FAILURE_RETRY(poll(&(struct pollfd){copy, events, 0}, 1, 0)) > 0;
-}
-
 /* Applies the timeout that a Unix socket may have. */
 static void set_socket_deadline(struct thread *thread, int copy, int option) {
   struct timeval limit;
@@ -31,7 +27,7 @@ static int64_t leave_transfer(struct thread *thread, int64_t result) {
 
 /* For a read or an accept on a pipe, a Unix socket or the like. */
 void await_input(struct thread *thread, int copy) {
-  bool has_input = is_ready(copy, POLLIN);
+  bool has_input = poll_copy(copy, POLLIN) != 0;
   if (has_input && !(arg(thread, thread->call.type->flags) & MSG_WAITALL)) return count_progress(thread);
   if (!may_block(thread, copy)) return count_empty_poll(thread);
   if ((fcntl(copy, F_GETFL) & O_ACCMODE) == O_WRONLY) return; /* the kernel rejects it */
@@ -44,7 +40,7 @@ void await_input(struct thread *thread, int copy) {
 }
 
 static void await_output(struct thread *thread, int copy) {
-  bool has_room = is_ready(copy, POLLOUT);
+  bool has_room = poll_copy(copy, POLLOUT) != 0;
   if (has_room && thread->call.type->layout == BUFFER && arg(thread, 3) <= PIPE_BUF) return;
   if (may_block(thread, copy)) {
     set_socket_deadline(thread, copy, SO_SNDTIMEO);

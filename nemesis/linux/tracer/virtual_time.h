@@ -225,6 +225,7 @@ extern struct reply reply;
 void open_control(int descriptor);
 void check_control(void);
 void watch_closely(void);
+void prepare_to_poll(void);
 bool receive_request(struct request *request);
 bool send_reply(void);
 void report_unsupported(const char *name);

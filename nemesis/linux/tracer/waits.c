@@ -19,12 +19,18 @@ struct watch *watch(struct thread *thread, int descriptor, short events) {
   return thread->watched + thread->watched_count++;
 }
 
+/* Returns the present events of the tracer's copy of a descriptor, with errors and hang-ups. */
+short poll_copy(int copy, short events) {
+  struct pollfd state = {copy, events, 0};
+  prepare_to_poll();
+  TEMP_FAILURE_RETRY(poll(&state, 1, 0));
+  return state.revents;
+}
+
 /* Returns those of the watched events that are present. Errors and hang-ups count only if they are watched. */
 short ready_events(const struct watch *watched) {
   if (watched->socket != NULL) return watched->socket->state & watched->events & ~SOCKET_FLAGS;
-  struct pollfd state = {watched->duplicate->copy, watched->events, 0};
-  TEMP_FAILURE_RETRY(poll(&state, 1, 0));
-  return state.revents & watched->events;
+  return poll_copy(watched->duplicate->copy, watched->events) & watched->events;
 }
 
 /* Makes a parked thread ready to evaluate its call again. */
@@ -45,6 +51,7 @@ void unpark_ready(void) {
       if (watched->socket == NULL) all[count++] = (struct pollfd){watched->duplicate->copy, watched->events, 0};
     }
   }
+  prepare_to_poll();
   if (count > 0 && TEMP_FAILURE_RETRY(poll(all, count, 0)) < 0) fail("poll descriptors");
   const struct pollfd *result = all;
   for (int i = 0; i < thread_count; i++) {

@@ -763,6 +763,13 @@ def signalfd_beside_socket():
 
 
 @probe
+def signalfd_without_signal():
+    """The tracer polls in the program's place, and has a SIGALRM of its own."""
+    copies = [libc.signalfd(-1, struct.pack("Q120x", 1 << 13), 0) for _ in range(100)]
+    return sum(len(select.select(copies, [], [], 0)[0]) for _ in range(1000))
+
+
+@probe
 def udp_error_queue():
     a = udp()
     a.setsockopt(IPPROTO_IP, 11, 1)
