@@ -12,6 +12,9 @@ IF_ANY := $(if $(ARGS),|| [ $$? = 5 ])
 # CI lists the slowest tests of each tier, and keeps the time of every test in a file.
 PYTEST := $(BIN)/python -m pytest $(if $(CI),--durations=20 -p tests.parts --journal=build/ci-tests.tsv)
 NO_DOCTESTS := $(PYTEST) -o testpaths=tests
+# To collect all tests would take each process of the system tier twice as long. tests/conftest.py checks this rule.
+SYSTEM_FILES = $(sort $(shell grep -rl --include='test_*.py' --exclude-dir=system --exclude-dir=released mark.system tests))
+SYSTEM_TESTS = $(PYTEST) -o testpaths="tests/system $(SYSTEM_FILES)"
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt
 # Options for a sub-make that builds two targets at once, and waits for both even if one fails.
 TOGETHER := --no-print-directory --silent --jobs=2 --keep-going
@@ -49,8 +52,8 @@ test-integration: $(VENV)/.dev  ## the slower tests that need only Python
 	$(NO_DOCTESTS) -n $(JOBS) --dist worksteal --ignore=tests/system -m "integration and not system and not long" $(ARGS)
 
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
-	$(NO_DOCTESTS) -m "system and not long and exclusive" $(ARGS) $(IF_ANY)
-	$(NO_DOCTESTS) -n $(SYSTEM_JOBS) --dist loadfile -m "system and not long and not exclusive" $(ARGS) $(IF_ANY)
+	@$(SYSTEM_TESTS) -m "system and not long and exclusive" $(ARGS) $(IF_ANY)
+	@$(SYSTEM_TESTS) -n $(SYSTEM_JOBS) --dist loadfile -m "system and not long and not exclusive" $(ARGS) $(IF_ANY)
 
 # PART=2/4 runs the second of four parts. RESUME=1 leaves out the tests that have passed, according to the journal.
 LONG = -p tests.parts --journal=build/long-tests.tsv $(if $(PART),--part=$(PART)) $(if $(RESUME),--resume) $(ARGS)
@@ -74,12 +77,12 @@ cover: $(VENV)/.dev     ## the protocol core's own tests reach every branch of i
 	$(PYTEST) -n $(JOBS) -q -m "not long" --cov=splitbrain.raft.core --cov-branch --cov-fail-under=100 \
 	  --cov-report=term-missing:skip-covered $(CORE_TESTS)
 
-check: $(VENV)/.dev     ## static checks: style, types, architecture
+check: $(VENV)/.tools   ## static checks: style, types, architecture
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(CLANG_FORMAT) --dry-run --Werror $(TRACER)
 	$(CC) -fsyntax-only -Wall -Wextra -Werror $(filter %.c,$(TRACER))
-	$(BIN)/mypy
+	$(BIN)/mypy $(if $(CI),--cache-dir=/dev/null)
 	$(BIN)/lint-imports
 
 site: $(VENV)/.dev      ## the manual as a site, in build/site

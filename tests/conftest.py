@@ -48,8 +48,8 @@ gc_control.GROWTH_MIN = 2_000_000
 
 # The simulator guards every module of a loaded package in each run. No simulated test uses these packages.
 global_state.TOOLS |= {
-    "Cython", "bson", "cryptography", "docker", "grimp", "invoke", "jinja2", "kazoo", "nacl", "networkx", "paramiko",
-    "pika", "psycopg", "psycopg_binary", "pymongo", "pymysql", "pysyncobj", "yaml",
+    "Cython", "bson", "cryptography", "docker", "griffe", "grimp", "invoke", "jinja2", "kazoo", "nacl", "networkx",
+    "paramiko", "pika", "psycopg", "psycopg_binary", "pymongo", "pymysql", "pysyncobj", "yaml",
 }  # fmt: skip
 
 # How long an example takes, or making one up, says more about who else uses the machine than about the code. And the
@@ -110,6 +110,12 @@ def pytest_collection_modifyitems(config, items):
     if config.getoption("--corpus", None) is None:
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("corpus")])
         items[:] = [item for item in items if not item.get_closest_marker("corpus")]
+
+
+def pytest_itemcollected(item):
+    """Outside tests/system, `make test-system` looks only at the files that name its marker."""
+    if item.get_closest_marker("system") and item.path.parent.name != "system":
+        assert "mark.system" in item.path.read_text(encoding="utf-8"), f"{item.nodeid} would never run"
 
 
 @pytest.fixture

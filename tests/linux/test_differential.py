@@ -20,7 +20,7 @@ PROGRAMS = Path(__file__).parent / "programs"
 PROBES = [sys.executable, "-S", PROGRAMS / "probes.py"]
 #: The probes measure time, so the kernel itself runs them only on an idle machine.
 ON_LINUX = (PROGRAMS / "probes.txt").read_text().splitlines()
-STRICT = ("-Werror", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
+STRICT = ("-O1", "-Werror", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
 
 
 @pytest.fixture

@@ -25,8 +25,6 @@ UML_MODULES = Path("/usr/lib/uml/modules")
 
 def why_no_guest():
     """Why no guest with a kernel that has netem can be had; "" where it can."""
-    if "SPLITBRAIN_IN_GUEST" in os.environ:
-        return "this is the guest"
     if shutil.which("linux.uml") is None or not UML_MODULES.is_dir():
         return "no user-mode-linux; on Debian: apt-get install user-mode-linux"
     if shutil.which("modprobe", path=f"{os.environ['PATH']}:/usr/sbin:/sbin") is None:

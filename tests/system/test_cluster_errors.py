@@ -24,7 +24,7 @@ from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.target import LinkRule, Ruleset
 
-pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
 RUN = [
     sys.executable,
@@ -141,6 +141,7 @@ def test_an_image_cannot_be_built(tmp_path):
 
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("unshare"), reason="mounting needs root")
 @pytest.mark.long
+@pytest.mark.exclusive
 def test_the_disk_is_full(tmp_path):
     try:
         local.probe()

@@ -17,7 +17,7 @@ from splitbrain.harness.clusters import leftovers
 from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from tests.system.engine_proxy import EngineProxy
 
-pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
 
 def start(store, *options, cluster="docker", **popen):
@@ -70,6 +70,7 @@ def test_the_container_of_a_node_is_removed_in_the_middle(engine, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.exclusive
 @pytest.mark.usefixtures("no_other_cleanup")
 def test_the_engine_is_gone_at_the_end(engine, tmp_path):
     proxy = EngineProxy(tmp_path)
@@ -88,6 +89,7 @@ def test_the_engine_is_gone_at_the_end(engine, tmp_path):
     assert left_by(engine, process.pid) == []
 
 
+@pytest.mark.exclusive
 def test_after_a_kill_somebody_removes_all_of_it(engine, tmp_path):
     with start(tmp_path, "--time-limit", "60", stdout=subprocess.DEVNULL) as process:
         wait_for_load(tmp_path)

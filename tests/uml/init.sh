@@ -4,7 +4,8 @@
 # repository may lie below it.
 # From the kernel's command line: SB_REPOSITORY, SB_PYTHON, SB_MODULES, SB_TESTS (arguments for pytest).
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/dev/shm TMPDIR=/dev/shm
-export PYTHONDONTWRITEBYTECODE=1 SPLITBRAIN_IN_GUEST=1
+# Imports are slow here, so pytest loads only what these tests use.
+export PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mkdir -p /dev/shm
@@ -19,7 +20,7 @@ echo "guest kernel $(uname -r)"
 cd "$SB_REPOSITORY" || exit 1
 # Spaces separate arguments; none of them contains one.
 # shellcheck disable=SC2086
-"$SB_PYTHON" -m pytest -p no:cacheprovider -q -rA --tb=short $(echo "$SB_TESTS" | tr , ' ') </dev/null 2>&1
+"$SB_PYTHON" -m pytest --noconftest -p pytest_timeout -p no:cacheprovider -q -rA --tb=short $(echo "$SB_TESTS" | tr , ' ') </dev/null 2>&1
 echo "guest pytest exit code $?"
 sync
 echo o > /proc/sysrq-trigger

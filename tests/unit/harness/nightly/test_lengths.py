@@ -25,7 +25,8 @@ def test_a_long_run_lasts_as_the_suite_says_and_most_short_ones_do_not():
 
 
 @pytest.mark.integration
-def test_on_real_nodes_no_length_is_drawn_and_only_long_runs_have_leases():
+def test_on_real_nodes_no_length_is_drawn_and_only_long_runs_have_leases(monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.subjects.variation._can_inject_disk_faults", lambda _config: True)
     suite = Suite("etcd", 1, Config(system="etcd", cluster="local", time_limit_s=20.0))
     assert lengths(suite, is_long=True, seeds=60) == {(20.0, False), (20.0, True)}
     assert lengths(suite, is_long=False, seeds=60) == {(5.0, False)}
