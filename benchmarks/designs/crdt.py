@@ -49,9 +49,8 @@ def on_client(m):
     updates = by_key.get(m["key"], [])
     if m["op"] == "list":
         return {"value": [u[2] for u in sorted(updates)]}
-    if (
-        "first-write-stays" in BUGS and updates and m["value"] is not None
-    ):  # an overwrite is only acknowledged
+    if "first-write-stays" in BUGS and updates and m["value"] is not None:
+        # An overwrite is only acknowledged.
         return {}
     new = {f"{ME}/{have[ME] + 1}": [m["key"], max((u[0] for u in updates), default=0) + 1, ME, m["value"]]}
     save(new)

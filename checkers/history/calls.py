@@ -99,10 +99,8 @@ def completed_steps(call: Call) -> Any:
     invoked_steps, returned_steps = call.argument, call.result
     if invoked_steps is returned_steps or not is_transaction(invoked_steps):  # the invocation adds nothing
         return returned_steps
-    if not is_transaction(returned_steps) and returned_steps not in (
-        [],
-        (),
-    ):  # the result is no list of steps
+    if not is_transaction(returned_steps) and returned_steps not in ([], ()):
+        # The result is no list of steps.
         return returned_steps
     if _lacks_reads(invoked_steps, returned_steps):
         raise unknown_form(

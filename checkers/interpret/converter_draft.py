@@ -69,9 +69,8 @@ _CELL_OF_LINE = """def cell(record, name):
 
 def may_need_converter(message: str) -> bool:
     """Whether the message of a `HistoryError` offers a converter, and no short way without one."""
-    if (
-        "--convert FILE.py:FUNCTION" not in message or "\n" in message
-    ):  # further lines are the draft of a model
+    # Further lines of a message are the draft of a model.
+    if "--convert FILE.py:FUNCTION" not in message or "\n" in message:
         return False
     if CONVERT_ADVICE not in message:  # a converter is its own advice, and not the general last resort
         return True

@@ -403,9 +403,8 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
                 is_padding = value == ""
             elif group not in RESPONSES or op.f in READS:  # the 0 is no answer; a read already has its own
                 is_padding = True
-            elif op.f in ACKNOWLEDGED or (
-                op.f in REMOVALS and name in padded
-            ):  # these need not return anything
+            elif op.f in ACKNOWLEDGED or (op.f in REMOVALS and name in padded):
+                # These need not return anything.
                 is_padding = (op.f, name) not in filled
             else:
                 is_padding = False

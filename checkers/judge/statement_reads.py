@@ -194,9 +194,8 @@ def _check_uncommitted_readers(calls: Sequence[Call], initial: Any, findings: An
                     continue
                 if initial is not None or _was_replaced(item[0], reader, writes):
                     _report_read(reader, item, writes.writers.get(item), findings)
-                elif (
-                    doubt is None
-                ):  # the row may have held any value before the log, even one that the log writes
+                elif doubt is None:
+                    # The row may have held any value before the log, even one that the log writes.
                     subject = f"the read of key {item[0]} in the uncommitted transaction at index {reader.invoke.index}"
                     doubt = Assumption(subject, remedy=GIVE_INITIAL_ROWS)
     return doubt

@@ -414,9 +414,8 @@ class Check:
         """Return the operations at these rows of the columns, which must all belong to one key."""
         columns = self.columns
         assert columns is not None, "the places are from them"
-        if (
-            columns.pairs is None
-        ):  # the columns were built from `groups`, and `origin` indexes all their operations
+        if columns.pairs is None:
+            # The columns were built from `groups`, and `origin` indexes all their operations.
             operations = [operation for group in self.groups.values() for operation in group]
             return [operations[columns.origin[row]] for row in rows]
         # The columns were built from events. Make a history of just these rows' events; it has at most one group.

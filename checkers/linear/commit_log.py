@@ -235,9 +235,8 @@ def _event_positions(
         HistoryError: an index in `logged_indexes` is not that of an invocation.
     """
     positions: dict[int, tuple[int, int | None]] = {}
-    open_calls: dict[
-        int | str, tuple[int, int]
-    ] = {}  # by process, the pending invocation's index and position
+    # By process, the pending invocation's index and position.
+    open_calls: dict[int | str, tuple[int, int]] = {}
     for position, line in enumerate(history.lines):
         if type(line.process) is not int:
             continue

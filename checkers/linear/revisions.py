@@ -158,9 +158,8 @@ class _Check:
         self.is_exact = True
         #: Whether an observation was left out, so that only a conflict is a result.
         self.has_omissions = False
-        self.codes: dict[
-            int, RegisterCode
-        ] = {}  # by `id`, since the parts of a transaction share their index
+        # By `id`, since the parts of a transaction share their index.
+        self.codes: dict[int, RegisterCode] = {}
         self.writers: dict[int, Operation] = {}  # by revision
         self.reads: dict[int, list[Operation]] = {}  # by revision
         self.loose: list[Operation] = []

@@ -191,9 +191,8 @@ class ReportingKv:
             result_matches_state = result_matches_state or bool(result) == (state is not None)
         if _reports_previous(operation) and not result_matches_state:
             return Inconsistent(_wrong_value_text(state, f"returned {show(result)}"))
-        if (
-            operation.f in READS and result_matches_state
-        ):  # the register itself would not accept "" for an absent key
+        if operation.f in READS and result_matches_state:
+            # The register itself would not accept "" for an absent key.
             return state
         after = self.register.step(state, operation)
         # A cas that correctly reported a previous value other than the expected one has failed, and changes nothing.

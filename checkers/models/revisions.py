@@ -63,9 +63,8 @@ class RevisionRegister:
 
     def initial(self) -> RegisterState:
         if self.start is None:
-            return RegisterState(
-                None, lowest=0, highest=0, store=-1
-            )  # the first change may have the revision 0
+            # The first change may have the revision 0.
+            return RegisterState(None, lowest=0, highest=0, store=-1)
         return RegisterState(self.start, lowest=0, highest=math.inf, store=0)
 
     def effect(self, operation: Operation) -> Effect:

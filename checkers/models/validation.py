@@ -257,9 +257,8 @@ class UserModel:
         self._initial_states: list[State] = []
         self._sample = Sample()
         self._snapshot: Snapshot | None = None
-        self._probe_counts: dict[
-            str, int
-        ] = {}  # by f, how many steps `check_string_state` has probed and accepted
+        # By f, how many steps `check_string_state` has probed and accepted.
+        self._probe_counts: dict[str, int] = {}
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__") or (name in {"effect", "reaches"} and self.is_nondeterministic):

@@ -53,9 +53,8 @@ def is_consistent(versions: Versions) -> bool:
     """
     if 1 in versions.anomalous:  # that column has a 0 or 1 for each transaction
         return False
-    if (
-        not versions.misplaced_count and not versions.late_count
-    ):  # each read saw the latest of all earlier writes
+    if not versions.misplaced_count and not versions.late_count:
+        # Each read saw the latest of all earlier writes.
         return True
     if versions.lists:
         return False

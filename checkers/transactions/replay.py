@@ -144,9 +144,8 @@ class _Replay:
 
         # Lists of transaction numbers, in ascending order:
         self._readers: dict[Any, list[int]] = defaultdict(list)  # those that read a key
-        self._writers: dict[tuple[Any, Hashable], list[int]] = defaultdict(
-            list
-        )  # those that leave (key, value)
+        # Those that leave a key with a value:
+        self._writers: dict[tuple[Any, Hashable], list[int]] = defaultdict(list)
 
         last_of_process: dict[int, int] = {}
         for t, transaction in enumerate(transactions):

@@ -221,9 +221,8 @@ def _check_register(
         elif call.f in ("read", FINAL) and call.status == "ok":
             reads.append(call)
     updates = sorted((*writes, *deletes), key=lambda call: call.call)
-    first_write = min(
-        writes, key=lambda call: call.ret or _NEVER, default=None
-    )  # the first to be acknowledged
+    # The first write to be acknowledged.
+    first_write = min(writes, key=lambda call: call.ret or _NEVER, default=None)
 
     begun: dict[Any, int] = {}  # for each value, when its first update began
     sources: dict[Any, Call] = {}  # for each value, its last update; preferably an acknowledged one

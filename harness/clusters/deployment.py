@@ -174,9 +174,8 @@ def _network_names(document: Mapping[str, Any]) -> dict[str, str]:
     for key, entry in (document.get("networks") or {}).items():
         network = entry or {}
         name = network.get("name") or (key if network.get("external") else "")
-        if (
-            name and name != f"{document.get('name')}_{key}"
-        ):  # Compose 2 also prints the names that it generates
+        if name and name != f"{document.get('name')}_{key}":
+            # Compose 2 also prints the names that it generates.
             names[key] = name
     return names
 

@@ -73,9 +73,8 @@ class SweepDisplay:
     def closing_lines(self) -> list[str]:
         """Return the lines before the verdict: each group of failures, and what was not tested."""
         groups = self._groups()
-        if (
-            not self._is_verbose
-        ):  # leave out the seeds that only tested too little, unless they decide the verdict
+        if not self._is_verbose:
+            # Leave out the seeds that only tested too little, unless they decide the verdict.
             deciding = self.tally.failures()
             groups = [group for group in groups if group in deciding]
         lines = []
@@ -105,9 +104,8 @@ class SweepDisplay:
             yield f"    why {run} is unknown: {one_line(first.reason)}"
             if not first.is_failure:  # the cause of a crash comes with its timeline
                 yield from (f"      {truncate(one_line(line), LINE_CHARS)}" for line in first.further_reasons)
-        has_rule = (
-            group.basic_checks and first.valid == "invalid" and not self._is_verbose
-        )  # else in the checklist
+        # In verbose output, the checklist has the rule.
+        has_rule = group.basic_checks and first.valid == "invalid" and not self._is_verbose
         if has_rule and (rule := self.tally.checklist.entry(group.basic_checks[0]).rule):
             yield f"    the rule under test: {rule}"
         if group.run_dir is not None:
@@ -220,9 +218,8 @@ def _evidence(run_dir: Path, signature: Signature, *, has_timeline: bool) -> lis
     results = find_results(run_dir)
     if results is None or results.failure is None:
         return []
-    failure = next(
-        filter(signature.names, results.failures or ()), results.failure
-    )  # the first may be accepted
+    # The run's first failure may be an accepted one.
+    failure = next(filter(signature.names, results.failures or ()), results.failure)
     # If operations prove the failure, the table shows them. Otherwise its check has each node's error, and the remedy.
     causes = [failure.reason]
     if not failure.operations and (messages := results.details.get(failure.check, {}).get("lines")):

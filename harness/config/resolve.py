@@ -67,9 +67,8 @@ def resolve(
     """
     given = canonical(_without_none(options))
     in_file = read_toml(file) if file is not None else {}
-    other_keys = (
-        NIGHTLY_KEYS if "system" in in_file else ACCEPT_KEYS
-    )  # the file of a run may also have suites
+    # The file of a run may also have suites.
+    other_keys = NIGHTLY_KEYS if "system" in in_file else ACCEPT_KEYS
     in_file = {key: value for key, value in in_file.items() if key not in other_keys}
     # `anchored` resolves each relative path against these folders, in order: the file's, then the current one.
     folders = (file.parent if file is not None else beside or Path(), Path())

@@ -97,9 +97,8 @@ class NightContext:
         suite, is_first = rechecks[0].finding.suite, False
         for bug, recheck in itertools.product(self.unaccepted_bugs(suite, result), rechecks):
             earlier = recheck.other_failures.get(bug.signature)
-            is_noted = earlier and not self.triage.rules(suite).entry_for(
-                earlier[1]
-            )  # it may be excused by now
+            # The earlier failure may be excused by now.
+            is_noted = earlier and not self.triage.rules(suite).entry_for(earlier[1])
             if not is_noted and recheck not in self.triage.failures_of(suite, bug):
                 recheck.other_failures[bug.signature], is_first = (task, bug), True
         return is_first

@@ -74,9 +74,8 @@ def fresh_seeds(
         is_long = (runs + 1) % LONG_EVERY == 0 or (runs == 0 and has_given_length)
         task = task_of(suite, is_long=is_long)
         task = replace(task, seed=next(seeds[campaign]), covered_sites=campaign.tally.sites.covered())
-        share_s = budget.left_s / max(
-            1, sum(map(needs_run, waiting))
-        )  # leave time for the others' first seeds
+        # Leave time for the others' first seeds.
+        share_s = budget.left_s / max(1, sum(map(needs_run, waiting)))
         task = budget.until(time.monotonic() + share_s).fitted(
             task, is_required=needs_run(campaign), required_faults=campaign.tally.required_faults
         )

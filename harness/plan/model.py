@@ -180,9 +180,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         root_seed = config.seed
     else:
         root_seed = fresh_seed()
-    config = located(
-        msgspec.structs.replace(config, seed=root_seed)
-    )  # makes the paths of the user's files absolute
+    # Make the paths of the user's files absolute.
+    config = located(msgspec.structs.replace(config, seed=root_seed))
     # Round-trip through JSON types, so that an int in a float field is stored exactly as it will be read back.
     config = msgspec.convert(msgspec.to_builtins(config), Config)
     streams = Streams(root_seed)

@@ -32,10 +32,8 @@ STORY = "story.txt"  # the timeline of a failure
 FAULTS = "faults.json"  # the faults of a scenario, for --fault-plan
 FAILURE = "failure.json"  # describes a saved failure, which has a plan but no history
 ORIGINAL = "original.json"  # the plan with which a saved failure was first found
-EXACT, EXACT_STORY = (
-    "exact.json",
-    "exact-story.txt",
-)  # a real cluster's saved failure, as it recurs on virtual time
+# A real cluster's saved failure, as it recurs on virtual time.
+EXACT, EXACT_STORY = "exact.json", "exact-story.txt"
 CONFIRMATION = "confirm-"  # the prefix of the files that `splitbrain confirm` adds to a saved failure
 PACKED = ".gz"  # the suffix of compressed files; the same as in `checkers.formats.unpack`
 

@@ -178,9 +178,8 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
             cut_s=max(self.cut_s, other.cut_s),
         )
         if self.last_seen > other.last_seen and (other.state == "open" or other.code == self.failing_code):
-            return (
-                merged.reopened() if other.state == "fixed" else merged
-            )  # `confirm` has also set our `state`
+            # `confirm` has also set our `state`.
+            return merged.reopened() if other.state == "fixed" else merged
         fields = (
             "signature",
             "former_signature",
@@ -438,9 +437,8 @@ def _read_record_file(file: Path) -> FailureRecord:
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
     failure = replace(failure, programs=without_own_files(failure.programs))
-    return (
-        failure if failure.evidence.clean else failure.reopened()
-    )  # version 1 called it fixed without a trial
+    # Version 1 called it fixed without a trial.
+    return failure if failure.evidence.clean else failure.reopened()
 
 
 def directories(folder: Path) -> list[Path]:

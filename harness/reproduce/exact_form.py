@@ -55,9 +55,8 @@ def config_of(config: Config) -> Config:
         from splitbrain.harness.clusters.docker.system_image import image_of  # noqa: PLC0415 - loads the Docker SDK
 
         return replace(virtual, image=image_of(system.service))
-    if type(system.adapter).__module__.startswith(
-        "splitbrain.harness."
-    ):  # it writes only to a node's directory
+    if type(system.adapter).__module__.startswith("splitbrain.harness."):
+        # It writes only to a node's directory.
         return virtual
     raise ConfigError(
         "without an image, its servers could change this machine's files; `replay --cluster virtual` tries it anyway"

@@ -233,9 +233,8 @@ def prepare(
     if fault_plan is not None:
         times = "ignored"  # the file gives the times of its faults
         choices.adopt("implied by the fault plan", _for_fault_plan(choices.config, fault_plan))
-    if (
-        purpose == "run"
-    ):  # this precedes fitting, after which the default faults would look like the user's choice
+    if purpose == "run":
+        # This precedes fitting, after which the default faults would look like the user's choice.
         choices.adopt(SINGLE_RUN, for_single_run(choices.config, resolved.explicit))
     request = Prepared(choices.config, resolved.explicit, variation, purpose, fault_plan)
     without_restarts = _fit(

@@ -151,9 +151,8 @@ class ExternalService(Service):
             is_wiped=is_wiped,
         )
         for command in () if self.image else (*order.prepare, *order.commands):
-            command[:] = [
-                python if word == sys.executable else word for word in command
-            ]  # ours may not be there
+            # Our interpreter may not exist on the node.
+            command[:] = [python if word == sys.executable else word for word in command]
         return [python, "-m", "splitbrain.nemesis.linux.programs", order.encode()]
 
     def order(self, node: Node, *, first_path: str | None = None, is_wiped: bool = False) -> Order:

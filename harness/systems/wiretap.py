@@ -51,9 +51,8 @@ class Wiretap:
         # The connections, and the UDP sockets to the node, that have had a request since the proxy was armed.
         self._requested: set[Ends | socket.socket] = set()
         self._server: asyncio.Server | None = None
-        self._udp_sockets: dict[
-            tuple[str, int], socket.socket
-        ] = {}  # the proxy's own, and one for each driver's
+        # The proxy's own, and one for each driver's.
+        self._udp_sockets: dict[tuple[str, int], socket.socket] = {}
 
     async def open(self, address: str, port: int) -> None:
         """Listen on the same port as the node at that address, or else on any, which only Python drivers find."""

@@ -38,9 +38,8 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
 
 def check_harness(record: RunRecord) -> Check:
     """Judge the problems of the harness, an interrupt, and the exits of nodes."""
-    problems = _problem_lines(
-        record
-    )  # all that did not go as planned, such as a fault that could not be injected
+    # All that did not go as planned, such as a fault that could not be injected.
+    problems = _problem_lines(record)
     unexcused = [node_exit for node_exit in record.exits if node_exit.excuse is None]
     # An exit that no fault excuses is a crash, unless the harness has refused a call that the node needed.
     crashes = [node_exit for node_exit in unexcused if not node_exit.refused_calls]

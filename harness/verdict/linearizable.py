@@ -247,9 +247,8 @@ def _proved_failures(
                     _with_evidence_for(anomaly, verdict, ops, model, "none" if verdicts else confirm)
                 )
             proved = checker_failure(ops, "linearizable", verdicts[-1])
-            if (
-                anomaly.undone_delete is not None
-            ):  # a shortest proof may have a read of the absent key instead
+            if anomaly.undone_delete is not None:
+                # A shortest proof may have a read of the absent key instead.
                 cited = sorted({*proved.operations, anomaly.undone_delete})
                 proved = replace(proved, operations=tuple(cited), cause_ns=ops[cited[0]].time_ns)
             by_name[anomaly.name] = replace(

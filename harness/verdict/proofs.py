@@ -73,9 +73,8 @@ def find_proof(ops: Sequence[Op], call: CheckerCall, evidence: Sequence[str]) ->
     has_new_complaints = not messages_of_parts.issubset(evidence)
     if has_new_complaints:
         keys = [ops[operation.invocation].key for operation in needed]
-        last_ok_by_key: dict[
-            int, _Operation
-        ] = {}  # by the position in `keys`, since a key need not be hashable
+        # By the position in `keys`, since a key need not be hashable.
+        last_ok_by_key: dict[int, _Operation] = {}
         for operation in all_operations:
             key = ops[operation.invocation].key
             is_ok = operation.completion is not None and ops[operation.completion].type == "ok"

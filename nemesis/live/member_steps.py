@@ -108,9 +108,8 @@ class MemberSteps:
         """Wait until no request is in flight, and no other fault is changing the members."""
         while self._requests or self._is_suspended():
             await (self._requests.pop() if self._requests else asyncio.sleep(BACKOFF_S))
-        if self._last_step and self._last_step.state is self._state(
-            self._last_step.node
-        ):  # it has changed nothing
+        if self._last_step and self._last_step.state is self._state(self._last_step.node):
+            # It has changed nothing.
             await asyncio.sleep(min(self._repetitions * BACKOFF_S, BACKOFF_S_MAX))
 
     def abandon(self) -> None:

@@ -70,9 +70,8 @@ class Processes:
         ]
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.headers: dict[str, str] = {}
-        self.launcher: Sequence[
-            str
-        ] = ()  # a command that executes the server, for example under a resource limit
+        # A command that executes the server, for example under a resource limit.
+        self.launcher: Sequence[str] = ()
         self._scheme = "https" if tls else "http"
         handlers: list[Any] = [_NoRedirect, urllib.request.ProxyHandler({})]
         if tls is not None:

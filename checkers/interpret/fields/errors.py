@@ -284,9 +284,8 @@ def _on_errors(meaning: str, texts: Sequence[str], *, is_tried: bool) -> Assumpt
     remedy = assume_option(REASONS)
     if is_tried:
         return Assumption(subject, VALID, alternatives, remedy, "was taken to say nothing about the data")
-    return Assumption(
-        subject, (), alternatives, remedy, UNUSED
-    )  # it overturns no verdict, and is only reported
+    # It overturns no verdict, and is only reported.
+    return Assumption(subject, (), alternatives, remedy, UNUSED)
 
 
 def is_absent_by(op: Op, mappings: Collection[str]) -> bool:

@@ -194,9 +194,8 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
         return [time * unit for time in times] if unit else times
     values = list(map(as_number, times))
     for place, time in enumerate(values):
-        if (
-            type(time) is Decimal and time.adjusted() > _EXPONENT_MAX
-        ):  # as an integer it would fill the memory
+        if type(time) is Decimal and time.adjusted() > _EXPONENT_MAX:
+            # As an integer it would fill the memory.
             raise NoTimeError(place, f"has the time {_shown(time)}, which is too large")
     if all(type(time) in (int, float, Decimal) for time in values):
         try:

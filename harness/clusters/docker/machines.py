@@ -135,9 +135,8 @@ class DockerMachines(Machines):
             python=containers.python,
             client_port=self.service.client_port,
         )
-        if (
-            self.service.logs_events and not containers.has_direct_access
-        ):  # the engine may have another kernel
+        if self.service.logs_events and not containers.has_direct_access:
+            # The engine may have another kernel.
             ahead_ns = await monotonic_ahead_ns(functools.partial(shells.run, self._names[0], ["sh"]))
             for node in self.nodes.values():
                 node.ahead_ns = ahead_ns

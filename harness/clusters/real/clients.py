@@ -73,12 +73,10 @@ class Clients:
         self._request_ids = itertools.count()
         self._pending_responses: dict[int, asyncio.Future[Any]] = {}  # by request ID
         self._polls: dict[tuple[str, str], asyncio.Task[Any]] = {}  # in flight, by kind and node
-        self._commands: set[asyncio.Task[None]] = (
-            set()
-        )  # running on nodes for the adapter, or sampling the CPU time
-        self._cpu_samples: list[
-            tuple[float, float]
-        ] = []  # the first and the latest: the clock, and the CPU time
+        # Commands that run on nodes for the adapter, or sample the CPU time.
+        self._commands: set[asyncio.Task[None]] = set()
+        # The first and the latest: the clock, and the CPU time.
+        self._cpu_samples: list[tuple[float, float]] = []
         self._cpu_due_s = 0.0
         self.errors: dict[str, str] = {}  # for each node, the adapter's error in the last status poll
 

@@ -76,9 +76,8 @@ class EventStream:
             [re.compile(text, re.MULTILINE) for text in texts if len(nodes) > 1]
             for texts in (service.snapshot_patterns, service.snapshot_end_patterns)
         )
-        self._receivers: set[str] = (
-            set()
-        )  # the nodes that have logged the start of a transfer, but not its end
+        # The nodes that have logged the start of a transfer, but not its end.
+        self._receivers: set[str] = set()
         self._service, self._nodes, self._loop = service, nodes, loop
         # These turn the events that a node logs into the `ClusterEvent`s that listeners get.
         self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}

@@ -343,9 +343,8 @@ def _ranked(
             continue
 
         rank = _RANK_OTHER
-        if any(
-            fault.injection.time_ns <= at_ns <= stop_ns for at_ns in moments_ns
-        ):  # active during the proof
+        if any(fault.injection.time_ns <= at_ns <= stop_ns for at_ns in moments_ns):
+            # Active during the proof.
             rank -= 1
         if fault.name in _OUTAGES and not suspect_nodes.isdisjoint(fault.nodes):
             rank -= 1

@@ -209,9 +209,8 @@ def _apply(patches: Iterable[Patch], originals: list[Original]) -> None:
     """Assign the patches and add the old values to `originals`. Skip functions that the test has replaced itself."""
     for patch in patches:
         current, expected = getattr(patch.owner, patch.name), original_of(patch)
-        if (
-            expected is None or current is expected
-        ):  # None: not the patch of a function, so it is always assigned
+        # Only the patch of a function has an expected original; any other is always assigned.
+        if expected is None or current is expected:
             originals.append((patch.owner, patch.name, vars(patch.owner).get(patch.name, current)))
             setattr(patch.owner, patch.name, patch.value)
 

@@ -119,9 +119,8 @@ class StoreModel:
             return Done()
         if client.startswith("@") and client not in self._sessions:
             return Expired("session", client)
-        if (
-            client in self._replies and entry.seq <= self._replies[client][0]
-        ):  # a retry, which is not applied again
+        if client in self._replies and entry.seq <= self._replies[client][0]:
+            # A retry, which is not applied again.
             seq, reply = self._replies[client]
             return reply if seq == entry.seq else api.Unknown("")  # older replies are forgotten
         if client in self._sessions:
@@ -171,9 +170,8 @@ class StoreModel:
                 return self._transact(command)
             case api.If():
                 return self._branch(command)
-            case (
-                api.OpenSession() | api.CloseSession() | api.KeepAlive("")
-            ):  # without a lease, it renews the session
+            case api.OpenSession() | api.CloseSession() | api.KeepAlive(""):
+                # Without a lease, it renews the session.
                 return self._on_session(command, client)
             case _:
                 return self._on_lease(command)
