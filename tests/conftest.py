@@ -119,6 +119,18 @@ def pytest_itemcollected(item):
 
 
 @pytest.fixture
+def stale_link_counts(monkeypatch):
+    """As on fuse-overlayfs, an open file still counts a link after its last name is removed."""
+    real_fstat = os.fstat
+
+    def fstat(descriptor):
+        fields, named_fields = real_fstat(descriptor).__reduce__()[1]
+        return os.stat_result((*fields[:3], fields[3] or 1, *fields[4:]), named_fields)
+
+    monkeypatch.setattr(os, "fstat", fstat)
+
+
+@pytest.fixture
 def host_tracer():
     """Return the tracer of `--cluster virtual`, or skip the test where it cannot run."""
     try:

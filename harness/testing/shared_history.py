@@ -140,8 +140,10 @@ class SharedHistory:
     def _remove(self) -> None:
         """Remove an earlier history. Its recorders notice that by a change of its size."""
         with contextlib.suppress(FileNotFoundError, PermissionError), self.path.open("r+b") as file:
+            # Count before removing: some file systems, such as fuse-overlayfs, do not lower the count.
+            is_last_name = os.fstat(file.fileno()).st_nlink == 1
             self.path.unlink()
-            if not os.fstat(file.fileno()).st_nlink:
+            if is_last_name:
                 os.pwrite(file.fileno(), b" ", file.seek(0, os.SEEK_END))
         self.path.unlink(missing_ok=True)
 

@@ -27,7 +27,7 @@ import os
 import stat
 import time
 from collections.abc import Callable, Container, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -587,8 +587,9 @@ def _restore_file(path: str, descriptor: int) -> None:
     if os.fstat(descriptor).st_nlink:
         # Only linkat can follow the link in /proc, and Python calls linkat only if it gets a directory descriptor.
         # Any descriptor will do, since it is ignored for an absolute path.
-        os.link(f"/proc/self/fd/{descriptor}", path, src_dir_fd=descriptor, follow_symlinks=True)
-        return
+        with suppress(FileNotFoundError):  # fuse-overlayfs still counts the removed name
+            os.link(f"/proc/self/fd/{descriptor}", path, src_dir_fd=descriptor, follow_symlinks=True)
+            return
     with open(path, "xb") as copy:
         while os.sendfile(copy.fileno(), descriptor, None, COPY_BYTES):
             pass

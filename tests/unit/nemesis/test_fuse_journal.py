@@ -147,6 +147,14 @@ def test_replacing_an_open_file_is_atomic(journal, number, is_synced_between):
     assert files().get("state") in (b"old", b"new")
 
 
+@pytest.mark.usefixtures("stale_link_counts")
+def test_a_removed_file_returns_although_it_seems_to_have_a_name(journal):
+    create(journal, "./state", b"old", syncs=True)
+    journal.remove("./state")
+    journal.lose_power(POWER_LOSS, Always(0.0))
+    assert files() == {"state": b"old"}
+
+
 def test_a_write_tears_at_a_sector_boundary(journal):
     create(journal, "./log", b"a" * 100, syncs=True)
     on_file("./log", journal.write, 100, b"b" * 4 * SECTOR_BYTES)

@@ -206,6 +206,7 @@ def test_a_second_recorder_cannot_hide_operations(recorder, path):
         Recorder(path, "counter", append=True)
 
 
+@pytest.mark.usefixtures("stale_link_counts")
 def test_a_replaced_file_is_noticed_at_the_next_operation(recorder, path):
     write(recorder, 1)
     Recorder(path, "kv")
