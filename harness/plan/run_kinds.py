@@ -10,7 +10,9 @@ Rules
     4. Each row that concerns the system either runs or has a reason why it is left out.
     5. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
 
->>> kinds = kinds_of(Sweep(Config(cluster="local", nodes=1)))
+>>> from unittest.mock import patch
+>>> with patch("splitbrain.harness.config.availability.why_unavailable", return_value=""):  # on any machine
+...     kinds = kinds_of(Sweep(Config(cluster="local", nodes=1)))
 >>> kinds[0].name, kinds[0].why_skipped.reason
 ('crashes', 'failpoints need --cluster virtual')
 """

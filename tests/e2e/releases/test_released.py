@@ -336,6 +336,7 @@ def require_same_server(project, stored_file):
         pytest.skip("this compiler builds another server than the one that the release tested")
 
 
+@pytest.mark.usefixtures("host_tracer")
 def test_the_sweep_of_915b53f3_keeps_its_summary(cli, stored):
     place = stored("915b53f3/project")
     (file,) = place.glob("store/*sweep*")

@@ -37,6 +37,11 @@ def _nothing_remembered(monkeypatch):
     monkeypatch.setattr(measurement_cache, "get_or_measure", lambda _, attempt, _kind: attempt())
 
 
+@pytest.fixture(autouse=True)
+def _outside_any_container(monkeypatch):
+    monkeypatch.setattr(leftovers, "this_container", lambda _engine: None)
+
+
 def planned(*faults, **options):
     asked = {"cluster": "docker", "faults": list(faults), "time_limit_s": 60.0} | options
     return plan.draw(config.load(None, asked), 1)

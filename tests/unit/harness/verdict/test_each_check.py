@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from splitbrain.checkers.compiled import fast
 from splitbrain.harness.report import page, summary
 from splitbrain.harness.subjects.shrinking import stored_timeline
 from tests.support.made_up_runs import CASES, sealed_run
@@ -56,4 +57,8 @@ def test_the_outputs_of_a_run(name, golden, outputs_of_pass, tmp_path):
         common = [] if name == "pass" else outputs_of_pass[output]
         text += f"== {output}\n"
         text += "".join(f"{line}\n" for line in lines if line and line not in common)
+    if (
+        '"boxes"' in text and not fast.installed()
+    ):  # interpreted code numbers a figure's positions differently
+        pytest.skip("the kernels are not compiled")
     golden(f"tests/golden/checks/{name}.txt", text)
