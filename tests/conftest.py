@@ -5,6 +5,7 @@ import itertools
 import os
 import random
 import re
+import shutil
 import signal
 import time
 import warnings
@@ -128,6 +129,12 @@ def stale_link_counts(monkeypatch):
         return os.stat_result((*fields[:3], fields[3] or 1, *fields[4:]), named_fields)
 
     monkeypatch.setattr(os, "fstat", fstat)
+
+
+@pytest.fixture(scope="session")
+def c_compiler():
+    if not shutil.which("cc"):
+        pytest.skip("no C compiler; on Debian: apt-get install gcc libc6-dev")
 
 
 @pytest.fixture

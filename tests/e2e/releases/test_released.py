@@ -308,6 +308,7 @@ def test_the_exact_forms_of_5dadeafe_replay_identically(cli, projects_of_5dadeaf
     assert [(done.returncode, done.json["outcome"]) for done in replays] == [(1, "identical")] * 2
 
 
+@pytest.mark.usefixtures("c_compiler")
 def test_the_change_of_members_of_915b53f3_opens_whole(stored):
     (run,) = stored("915b53f3/project").glob("store/*2835-Kv*")
     (event,) = plans.read(run / files.PLAN, allow_code=True).faults
@@ -349,6 +350,7 @@ def test_the_sweep_of_915b53f3_keeps_its_summary(cli, stored):
     assert exercised["successes"] == {"cas": 19, "delete": 11, "read": 152, "scan": 42, "write": 56}
 
 
+@pytest.mark.usefixtures("c_compiler")
 def test_the_forms_of_915b53f3_open_whole(stored):
     lost, stale = map(corpus.read, corpus.directories(stored("915b53f3/project") / "failures"))
     for saved in lost, stale:
@@ -384,6 +386,7 @@ def test_the_runs_and_histories_of_48da8149_keep_their_verdicts(cli, project_of_
         assert cli("check", f"histories/{name}.jsonl", "--strict", cwd=place).returncode == code
 
 
+@pytest.mark.usefixtures("c_compiler")
 def test_the_saved_failures_of_48da8149_open_whole(project_of_48da8149):
     external, virtual = map(corpus.read, sorted(project_of_48da8149.glob("*failures/*")))
     assert external.plan.config.cluster == "external"
@@ -423,6 +426,7 @@ def test_the_logs_of_statements_of_1cfa17a6_keep_their_verdicts(cli, stored, nam
     assert done.returncode == code, done
 
 
+@pytest.mark.usefixtures("c_compiler")
 def test_the_plan_of_1cfa17a6_keeps_the_end_that_its_budget_gave_it(stored):
     (run,) = stored("1cfa17a6/project").glob("store/*Kv-register-seed0")
     assert plans.read(run / files.PLAN, allow_code=True).load_end_ms == 11_200

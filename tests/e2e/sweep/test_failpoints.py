@@ -31,7 +31,7 @@ LOAD = (
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
+def server(tmp_path_factory, c_compiler):
     program = tmp_path_factory.mktemp("server") / "server"
     subprocess.run(
         ["cc", "-O1", "-fno-inline", "-rdynamic", "-o", program, SUPPORT / "one_register.c"], check=True

@@ -64,7 +64,7 @@ exec setpriv --reuid app --regid app --init-groups "$@"
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
+def server(tmp_path_factory, c_compiler):
     program = tmp_path_factory.mktemp("server") / "server"
     subprocess.run(
         ["cc", "-O1", "-fno-inline", "-static-pie", "-o", program, SUPPORT / "one_register.c"], check=True
