@@ -8,8 +8,9 @@ partition. A new cluster may not be able to fail over yet, so a failed attempt i
 Before any fault, all clients send a few operations at once, to see which load the system and the clients' process bear.
 
 If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
-If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is. But a leader may
-fence itself after a pause, so its exit is only a warning if the runs pause no node.
+If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is. But after a fault
+that the runs never inject, an exit is only a warning. For example, a leader may fence itself after a pause. And nodes
+that the runs kill one at a time may need an operator if they were down together, so they are then restarted in turn.
 A cluster that neither fails over nor ever holds an election is assumed to have a fixed primary: its failover time is 0.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
@@ -53,6 +54,7 @@ from splitbrain.harness.verdict.hints import OPERATOR_HINT
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Fault, Kill, Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.scope import Scope
 from splitbrain.nemesis.plan.timing import Timing
 
 ANSWERS_IN_A_ROW = 3
@@ -114,41 +116,55 @@ def measure(  # noqa: PLR0913
     present: Callable[[Execution], object] = lambda _run: None,
     rate_hz: float = 0.0,
     *,
-    may_restart: bool = True,
-    may_pause: bool = True,
+    scope: Scope,
     is_optional: bool = False,
+    restarts_in_turn: bool = False,
 ) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
     `present` is called with each failed measurement that is stored as a run, to show it to the user. With
-    `rate_hz`, the load that the runs will send, the capacity is measured too. Unless a fault `may_restart` a node, the
-    restart time is 0. Unless one `may_pause` a node, the paused leader may exit.
+    `rate_hz`, the load that the runs will send, the capacity is measured too. `scope` is that of the runs' faults.
 
     Raises:
         CrashInMeasurementError: a node exited, and no fault excuses that.
         NoFailoverError: the system did not fail over; the message names the stored run.
         SetupError: the cluster does not start. Unless the measurement `is_optional`, its logs are kept.
     """
+    restarts: Sequence[Sequence[str]]  # the nodes of each are killed together
+    if restarts_in_turn:
+        restarts = [[node] for node in scope.killed]
+    elif components.system.survives_total_outage:
+        restarts = [scope.restarted]
+    else:
+        restarts = [scope.restarted[-1:]]
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
-        calibration = _Calibration(plan, components, adapter, log, rate_hz)
-        calibration.may_restart, calibration.may_pause = may_restart, may_pause
+        calibration = _Calibration(plan, components, adapter, log, rate_hz, scope, restarts)
         try:
             failover_s, restart_s = calibration.run()
         except (SetupError, RefusedCall):
             if is_optional:  # the caller goes on, and its runs will keep their own logs
                 store.discard(calibration.run_dir)
             raise
-        if crashes := calibration.crashes:
+        crashes = calibration.crashes
+        if crashes and (killed := calibration.killed_unlike_runs):
+            store.discard(calibration.run_dir)
+            log(
+                f"warning: after the measurement had killed {', '.join(killed)}, {crashes[0]}; {OPERATOR_HINT}"
+            )
+            return measure(
+                plan, components, adapter, log, present, rate_hz, scope=scope, is_optional=is_optional,
+                restarts_in_turn=True,
+            )  # fmt: skip
+        if crashes:
             execution = calibration.seal()
             present(execution)
             raise CrashInMeasurementError(
                 f"a node exited while {adapter.name} was measured, in the run {calibration.run_dir}: {crashes[0]}",
                 execution,
-                follows_total_outage=calibration.had_total_outage,
             )
         for message in calibration.tolerated_exits:
-            log(f"warning: after the measurement had paused it, {message}")
+            log(f"warning: after the measurement had paused the leader, {message}")
         if calibration.failure:
             present(calibration.seal())  # `seal` writes the results and the report of the stored run
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
@@ -178,16 +194,24 @@ class _Calibration:
     Attributes:
         failure: what the cluster failed to do; empty if it did everything.
         lacks_failover: whether that failure is a missing failover, rather than a failed restart.
+        killed_unlike_runs: the nodes that it has killed, if no run kills them together.
         has_times: whether both times are given, so that only `all_lead` and `capacity` are wanted.
     """
 
     def __init__(
-        self, plan: Plan, components: Components, adapter: System, log: Log, rate_hz: float = 0.0
+        self,
+        plan: Plan,
+        components: Components,
+        adapter: System,
+        log: Log,
+        rate_hz: float,
+        scope: Scope,
+        restarts: Sequence[Sequence[str]],
     ) -> None:
         self.capacity: Capacity | None = None
-        self.may_restart = self.may_pause = True
-        self._may_exit: set[str] = set()  # the nodes that got a fault which no run injects
-        self.had_total_outage = False
+        self._scope, self._restarts = scope, restarts
+        self.killed_unlike_runs: Sequence[str] = ()
+        self._has_paused_unlike_runs = False
         self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
         self.failure, self.lacks_failover = "", False
         self.run_dir = store.create(Path(plan.config.store), plan)
@@ -223,12 +247,12 @@ class _Calibration:
     @property
     def crashes(self) -> list[str]:
         """The messages of the exits that no fault excuses."""
-        return unexcused(ended for ended in self._cluster.exits() if ended.node not in self._may_exit)
+        return [] if self._has_paused_unlike_runs else unexcused(self._cluster.exits())
 
     @property
     def tolerated_exits(self) -> list[str]:
         """The messages of the exits that a run with the chosen faults would not have had."""
-        return unexcused(ended for ended in self._cluster.exits() if ended.node in self._may_exit)
+        return unexcused(self._cluster.exits()) if self._has_paused_unlike_runs else []
 
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""
@@ -415,8 +439,8 @@ class _Calibration:
         return max(POLL_S, *times_s)
 
     async def _pause(self, leader: str) -> None:
-        if not self.may_pause:
-            self._may_exit.add(leader)
+        if leader not in self._scope.paused:
+            self._has_paused_unlike_runs = True
         await self._cluster.pause(leader)
 
     def _expects_failover(self) -> bool:
@@ -426,44 +450,45 @@ class _Calibration:
         return bool(config.require_failover) or (holds_elections and not waives_failover(config))
 
     async def _restart_s(self) -> float:
-        """Kill and restart all nodes, and return the time until they serve again.
+        """Return the time of the slowest restart.
 
-        Return 0 if they never do, because longer pauses between faults would not help such a system. If a total outage
-        needs an operator, only one node is restarted, and the time lasts until it is ready.
+        Return 0 if the cluster does not recover, because longer pauses between faults would not help such a system.
         """
-        cluster, limit_s = self._cluster, self._limit_s
-        if "kill" in self._adapter.inapplicable_faults or not self.may_restart:
+        if "kill" in self._adapter.inapplicable_faults:
             return 0.0
-        killed_ns = cluster.now_ns()
-        if not self._components.system.survives_total_outage:
-            return await self._rejoin_s(cluster.nodes[-1]) if len(cluster.nodes) > 1 else 0.0
-        self.had_total_outage = True
-        await asyncio.gather(*map(cluster.kill, cluster.nodes))
-        await asyncio.gather(*map(cluster.start, cluster.nodes))
-        self._note_fault(Kill(aim="named", nodes=tuple(cluster.nodes)), "kill all nodes", killed_ns)
-        with waiting(self._log, "the restarted nodes to serve every key", limit_s):
-            restart_s = await self._served_within(cluster.client_nodes, limit_s)
-        if restart_s is None:
-            self.failure = (
-                f"{self._adapter.name} did not serve within {limit_s:g} s after a restart of all nodes; "
-                f"{OPERATOR_HINT}"
-            )
-        return restart_s or 0.0
+        slowest_s = 0.0
+        for nodes in filter(None, self._restarts):
+            if (restart_s := await self._restart(nodes)) is None:
+                return 0.0
+            slowest_s = max(slowest_s, restart_s)
+        return slowest_s
 
-    async def _rejoin_s(self, node: str) -> float:
-        cluster = self._cluster
+    async def _restart(self, nodes: Sequence[str]) -> float | None:
+        """Kill and restart nodes. Return the time until they are ready and the cluster serves; None after the limit."""
+        cluster, limit_s, name = self._cluster, self._limit_s, self._adapter.name
+        is_total = len(nodes) == len(cluster.nodes)
+        names = "all nodes" if is_total else ", ".join(nodes)
+        if not self._scope.may_kill_together(nodes):
+            self.killed_unlike_runs = nodes
         killed_ns = cluster.now_ns()
-        await cluster.kill(node)
-        await cluster.start(node)
-        self._note_fault(Kill(aim="named", nodes=(node,)), f"kill {node}", killed_ns)
-        with waiting(self._log, "the restarted node to be ready", self._limit_s):
-            recovery = await cluster.recover()
-        if recovery.unready:
-            self.failure = (
-                f"{self._adapter.name} was not ready within {self._limit_s:g} s after a restart of {node}"
-            )
-            return 0.0
-        return max(POLL_S, (cluster.now_ns() - killed_ns) / 1e9)
+        await asyncio.gather(*map(cluster.kill, nodes))
+        await asyncio.gather(*map(cluster.start, nodes))
+        self._note_fault(Kill(aim="named", nodes=tuple(nodes)), f"kill {names}", killed_ns)
+        if not is_total:  # the others may serve long before these are back
+            with waiting(self._log, "the restarted nodes to be ready", limit_s):
+                recovery = await cluster.recover()
+            if recovery.unready:
+                self.failure = f"{name} was not ready within {limit_s:g} s after a restart of {names}"
+                return None
+        ready_s = 0.0 if is_total else (cluster.now_ns() - killed_ns) / 1e9
+        with waiting(self._log, "the restarted nodes to serve every key", limit_s):
+            served_s = await self._served_within(cluster.client_nodes, limit_s)
+        if served_s is None:
+            self.failure = f"{name} did not serve within {limit_s:g} s after a restart of {names}"
+            if is_total:
+                self.failure += f"; {OPERATOR_HINT}"
+            return None
+        return ready_s + served_s
 
     def _note_fault(self, fault: Fault, text: str, started_ns: int, leader: str | None = None) -> None:
         """Record a fault that has just been healed."""

@@ -103,9 +103,8 @@ class Execution:
 class CrashInMeasurementError(SplitbrainError):
     """A node exited while the system was measured (`harness.run.calibration`). That is the run `execution`."""
 
-    def __init__(self, message: str, execution: Execution, *, follows_total_outage: bool) -> None:
+    def __init__(self, message: str, execution: Execution) -> None:
         super().__init__(message)
-        self.follows_total_outage = follows_total_outage
         self.execution = execution
         self.exit_code = EXIT_CODES[execution.results.verdict]
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -36,9 +36,8 @@ from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
-from splitbrain.harness.verdict.hints import OPERATOR_HINT
-from splitbrain.nemesis.plan.faults import Degrading, Partition, Pause, Slow
-from splitbrain.nemesis.plan.kinds import KINDS, UPGRADES, kind
+from splitbrain.nemesis.plan.kinds import UPGRADES, kind
+from splitbrain.nemesis.plan.scope import Scope, scope_of
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
 if TYPE_CHECKING:
@@ -62,8 +61,8 @@ RATE_SHARE = 0.5  # a fitted rate is at most this share of the capacity
 PROMPT_WORKLOADS = ("register", "causal", "set", "set-full", "counter", "append", "wr", "bank")
 EXTERNAL_RATE_HZ = 10.0  # the default on a cluster that has other users
 FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
-#: Unless they are aimed, these kinds of fault may stop all nodes at once, as a measurement does.
-TOTAL_OUTAGES = frozenset({"kill", "kill-all", "stop", "crash", "power-loss", "lying-disk", "basic-restart"})
+#: To see what the chosen faults do, they are drawn for so many runs of this length.
+SAMPLE_RUNS, SAMPLE_RUN_S = 3, 120.0
 FITTED_RUN_S_MIN = 5.0  # a shorter run shows an overload as soon as a measurement would
 
 #: The cache keys of optional measurements that have failed. The cause may pass, so only this process remembers them.
@@ -93,7 +92,7 @@ def scale_to_times(choices: Choices) -> dict[str, Any]:
     config, timing = choices.config, plans.timing_of(choices.config)
     if timing is None or not _all_kinds(config):
         return {}
-    if timing.restart_ms > timing.unit_ms and not _may_restart(config):
+    if timing.restart_ms > timing.unit_ms and not _scope_of_faults(config).restarted:
         choices.propose("no fault restarts a node", restart_s=0.0)
         timing = timing._replace(restart_ms=1000 * (choices.config.restart_s or 0.0))
     times = f"a failover of {timing.failover_ms / 1000:g} s and a restart of {timing.restart_ms / 1000:g} s"
@@ -108,26 +107,25 @@ def scale_to_times(choices: Choices) -> dict[str, Any]:
     }
 
 
-def _may_restart(config: Config) -> bool:
-    """Whether a fault may restart a node. In an application any may, since a service exits if it lacks another."""
-    if profile_of(config).has_dependent_roles:
-        return True
-    catalogue, service = plans.catalogue_of(config), system_of(config).service
-    harmless = ("network",) if service is not None and service.clock_exit_message else ("network", "clock")
-    for name in _all_kinds(config):
-        fault = kind(name, catalogue)
-        is_plain = fault.draw_steps is None and fault.base_name in KINDS
-        if not (is_plain and (fault.category in harmless or fault.base_name.startswith(("pause", "slow")))):
-            return True
-    return False
+def _scope_of_faults(config: Config) -> Scope:
+    """Return what the runs of these settings may do to each node, whatever their seeds."""
+    failover_s = 1.0 if config.failover_s is None else config.failover_s
+    sample = replace(config, time_limit_s=SAMPLE_RUN_S, failover_s=failover_s, restart_s=1.0, rate_hz=1.0)
+    sample = replace(sample, fault_interval_s=1.0, fault_intensity=1.0, fault_length_s=None)
+    sample = replace(sample, liveness=False, bare_majorities=False)
+    return _scope_in([plans.draw(sample, seed) for seed in range(SAMPLE_RUNS)])
 
 
-def _may_pause(config: Config) -> bool:
-    return any(name.startswith("pause") for name in _all_kinds(config))
-
-
-def _keeps_a_node_up(config: Config) -> bool:
-    return config.nodes > 1 and TOTAL_OUTAGES.isdisjoint(_all_kinds(config))
+def _scope_in(drawn: Sequence[plans.Plan]) -> Scope:
+    config, nodes = drawn[0].config, drawn[0].nodes
+    service = system_of(config).service
+    exits_on_skew = service is not None and bool(service.clock_exit_message)
+    events = [event for plan in drawn for event in plan.faults]
+    scope = scope_of(events, nodes, exits_on_skew=exits_on_skew)
+    if profile_of(config).has_dependent_roles:  # under any fault, a service may exit because it lacks another
+        spared = layout_of(config).spared_nodes()
+        return scope._replace(restarted=tuple(node for node in nodes if node not in spared))
+    return scope
 
 
 def _derived_settings(config: Config, timing: Timing) -> dict[str, Any]:
@@ -218,7 +216,6 @@ def propose_measurements(
     """Measure the capacity, and the times that the faults need and the settings lack. This may start a cluster.
 
     If a node exits, `on_crash` receives that run, and the restart time stays unmeasured. Without it, this raises.
-    An exit after the restart of all nodes is only a warning if the chosen faults never stop all nodes.
     """
     if not _can_measure(choices.config):
         return
@@ -227,12 +224,9 @@ def propose_measurements(
     try:
         _propose_measured(choices, log, is_campaign=is_campaign)
     except CrashInMeasurementError as crash:
-        if crash.follows_total_outage and _keeps_a_node_up(choices.config):
-            log(f"warning: {crash}; {OPERATOR_HINT}")
-        elif on_crash is None:
+        if on_crash is None:
             raise
-        else:
-            on_crash(crash.execution)  # the user may have accepted that crash, and its campaign goes on
+        on_crash(crash.execution)  # the user may have accepted that crash, and its campaign goes on
         if _all_kinds(choices.config):
             _complete(choices, "a node exited in the measurement", restart_s=0.0)
             if choices.config.failover_s is None:
@@ -297,11 +291,8 @@ def _seeks_capacity(config: Config, explicit: Collection[str]) -> bool:
 
 
 def draws_restart(config: Config, seed: int) -> bool:
-    """Whether a seed has a fault that may restart a node. For a script, only its drawn faults show that."""
-    if not _may_restart(config):
-        return False
-    plan = plans.draw(replace(config, rate_hz=1.0), seed)
-    return not all(isinstance(event.fault, Partition | Degrading | Pause | Slow) for event in plan.faults)
+    """Whether a seed has a fault that may restart a node."""
+    return bool(_scope_in([plans.draw(replace(config, rate_hz=1.0), seed)]).restarted)
 
 
 def _limit_to_capacity(choices: Choices, measured: Measurement, log: Log) -> None:
@@ -358,28 +349,20 @@ def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurem
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
-    may_restart, may_pause = _may_restart(config), _may_pause(config)
+    scope = _scope_of_faults(config)
     rate_hz = config.rate_hz if config.workload in PROMPT_WORKLOADS else 0.0
 
     def measure() -> Measurement:
         measuring = f"measuring how long {system.name} takes to"
         if config.failover_s is None:
             log(f"{measuring} fail over and to restart; the settings failover_s and restart_s skip this")
-        elif config.restart_s is None and may_restart:
+        elif config.restart_s is None and scope.restarted:
             log(f"{measuring} restart; the setting restart_s skips this")
         return calibration.measure(
-            plan,
-            resolve(plan.config),
-            adapter,
-            log,
-            present,
-            rate_hz,
-            may_restart=may_restart,
-            may_pause=may_pause,
-            is_optional=is_optional,
+            plan, resolve(plan.config), adapter, log, present, rate_hz, scope=scope, is_optional=is_optional
         )
 
-    key = _cache_key(plan) + repr((may_restart, may_pause, bool(rate_hz)))
+    key = _cache_key(plan) + repr((scope, bool(rate_hz)))
     if is_optional and key in _failed_keys:
         raise SetupError("this measurement has failed before")
     try:

@@ -33,7 +33,7 @@ def _built_nodes(config: Config) -> list[str]:
     from splitbrain.harness.clusters.compose.project import deployment_of  # noqa: PLC0415 - only with a Compose file
 
     layout, services = layout_of(config), deployment_of(*config.compose_files).nodes
-    spared = {node for name in config.spared for node in layout.select(name)}
+    spared = layout.spared_nodes()
     targets = [node for node in layout.roles if node in services and node not in spared]
     built = [node for node in targets if services[node].container.is_built]
     return built if built != targets else []

@@ -55,7 +55,7 @@ def has_peer_traffic(
         node: the name of the node.
         tables: the output of `SCRIPT`, by node.
         addresses: those of each node.
-        within_s: how long the cluster has been ready.
+        within_s: the age beyond which a closed connection does not count.
     """
     own_connections = _connections(tables[node], within_s)
     for peer in tables.keys() - {node}:

@@ -87,6 +87,13 @@ class Layout:
             selected += matches
         return tuple(dict.fromkeys(selected))
 
+    def spared_nodes(self) -> set[str]:
+        """Return the nodes that `spared` names, or raise `FaultError`."""
+        try:
+            return {node for name in self.spared for node in self.select(name)}
+        except FaultError as error:
+            raise FaultError(f"--spare: {error}") from None
+
     def by_role(self, nodes: Nodes) -> list[tuple[str, ...]]:
         """Group nodes by their roles."""
         roles = dict.fromkeys(self.roles[node] for node in nodes)
@@ -166,10 +173,7 @@ def _targets_and_peers(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...]
             peers = (CLIENTS,) if peer_names == CLIENTS else layout.select(peer_names)
     except FaultError as error:
         raise FaultError(f"fault {kind.name!r}: {error}") from None
-    try:
-        spared = {node for name in layout.spared for node in layout.select(name)}
-    except FaultError as error:
-        raise FaultError(f"--spare: {error}") from None
+    spared = layout.spared_nodes()
     targets = tuple(node for node in chosen if node not in spared)
     if not targets:
         raise FaultError(

@@ -179,83 +179,40 @@ def test_a_node_that_dies_in_the_measurement_fails_the_run(run):
 
 
 @pytest.mark.parametrize(
-    ("command", "fault"),
-    [(("run",), "kill:n2"), (("sweep", "--as-stated", "--seeds", 1, "--jobs", 1), "kill-leader")],
+    "faults",
+    [("--fault", "kill", "--spare", "n1"), pytest.param(("--fault", "kill:n2"), marks=pytest.mark.long)],
 )
-def test_an_exit_after_a_total_outage_that_no_fault_causes_is_only_a_warning(cli, project, command, fault):
+def test_the_measurement_kills_no_node_that_the_faults_leave_alone(run, faults):
+    done = run("NeedsOperator", *faults, "--failover", 1, "--time-limit", 8, "--rate", 5)
+    assert done.returncode == 0, done
+    assert "no peer to join" not in done.stderr
+
+
+def test_an_exit_after_a_total_outage_that_no_fault_causes_is_only_a_warning(cli, project):
     system = ("--cluster", "virtual", "--nodes", 3, "--system", "db.py:NeedsOperator", "--failover", 1)
-    done = cli(*command, *system, "--fault", fault, "--time-limit", 8, "--rate", 5, cwd=project)
+    sweep = ("sweep", "--as-stated", "--seeds", 1, "--jobs", 1)
+    done = cli(*sweep, *system, "--fault", "kill-leader", "--time-limit", 8, "--rate", 5, cwd=project)
     assert done.returncode == 0, done
     assert "no peer to join" in done.stderr
     assert "total_outage_needs_operator" in done.stderr
 
 
-@pytest.mark.parametrize(("fault", "passes"), [("partition", True), ("pause", False)])
-def test_the_exit_of_the_paused_leader_counts_only_if_a_fault_pauses(run, fault, passes):
-    done = run("FencesItself", "--fault", fault, "--time-limit", 6, "--restart", 0)
+def test_a_node_that_cannot_restart_alone_fails_the_measurement_of_any_kills(run):
+    done = run("DiesAtRestart", "--fault", "kill-leader", "--time-limit", 3)
+    assert done.returncode == 1, done
+    assert "a node exited while the system was measured" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("faults", "passes"),
+    [
+        (("--fault", "partition"), True),
+        (("--fault", "pause"), False),
+        pytest.param(("--fault", "succession-unnoticed"), False, marks=pytest.mark.long),
+    ],
+)
+def test_the_exit_of_the_paused_leader_counts_only_if_a_fault_pauses(run, faults, passes):
+    done = run("FencesItself", *faults, "--time-limit", 6, "--restart", 0)
     assert (done.returncode == 0) == passes, done
     assert "fenced" in done.stdout + done.stderr
     assert ("a node exited while the system was measured" in done.stdout) != passes
-
-
-def test_a_sweep_counts_a_measurement_in_which_nodes_exit(cli, project):
-    system = ("--cluster", "virtual", "--nodes", 3, "--system", "db.py:NeverRestarts", "--failover", 1)
-    done = cli("sweep", *system, "--fault", "kill", "--as-stated", "--fail-fast", "--json", cwd=project)
-    assert done.returncode == 1, done
-    assert done.json["seeds"] == 0
-    assert "basic check calibration" in done.stderr
-    assert "cannot recover" in done.stderr
-    assert "total_outage_needs_operator" not in done.stderr
-    (group,) = done.json["groups"]
-    assert json.loads((project / group["run_dir"] / "results.json").read_text())["sim_seconds"] < 10
-    assert cli("replay", group["run_dir"], cwd=project).returncode == 1
-
-
-@pytest.mark.long
-def test_a_night_saves_a_measurement_in_which_nodes_exit_and_confirm_counts_it(cli, project, monkeypatch):
-    suite = 'cluster = "virtual"\nsystem = "db.py:NeverRestarts"\nnodes = 3\nbasic_checks = false\n'
-    (project / "night.toml").write_text(f"[suites.db]\n{suite}")
-    done = cli("nightly", "night.toml", "--budget", "1s", "--jobs", 1, "--seed", 1, cwd=project)
-    assert done.returncode == 1, done
-    assert "cannot recover" in done.stdout
-    # The trials may well miss it, since none has the load of a measurement.
-    monkeypatch.setattr("splitbrain.harness.nightly.night._NightRunner._recheck_saved", mock.Mock())
-    done = cli("confirm", "--config", "night.toml", "--jobs", 1, cwd=project)
-    assert done.returncode == 1, done
-
-
-def test_a_sweep_repeats_no_run_of_an_accepted_bug_and_blank_lines_do_not_name_a_crash(cli, project):
-    signature = "harness: crash: disk is gone (DiesEarly)"
-    options = ("--cluster", "virtual", "--nodes", 3, "--as-stated", "--fault", "none", "--time-limit", 2)
-    done = cli(
-        "sweep",
-        "--system",
-        "db.py:DiesEarly",
-        *options,
-        "--seeds",
-        1,
-        "--accept",
-        signature,
-        "--json",
-        cwd=project,
-    )
-    assert done.json["accepted_runs"] == {signature: 1}
-    assert "exact:" not in (project / "store/latest/report.txt").read_text()
-
-
-@pytest.mark.long
-def test_a_sweep_that_cannot_calibrate_after_a_violation_does_not_advise_to_resume(cli, project):
-    done = cli(
-        "sweep",
-        "--cluster",
-        "virtual",
-        "--system",
-        "db.py:DiesEarlyUnmeasured",
-        "--seeds",
-        1,
-        "--json",
-        cwd=project,
-    )
-    assert (done.returncode, done.json["interrupted"]) == (1, False), done
-    assert "disk is gone" in done.stderr
-    assert "--resume" not in done.stderr

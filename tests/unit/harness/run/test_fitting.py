@@ -25,6 +25,7 @@ from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.faults import Kill
+from splitbrain.nemesis.plan.scope import Scope
 from splitbrain.nemesis.plan.timing import Timing
 from tests.support.planning import fitted, plan_of_run
 
@@ -136,7 +137,7 @@ def test_one_slow_election_does_not_set_the_failover_time(later_s, typical_s):
         return time_s if time_s <= limit_s else None
 
     measuring = object.__new__(calibration._Calibration)
-    measuring._served_within, measuring.may_pause = served_within, True
+    measuring._served_within, measuring._scope = served_within, Scope()
     cluster = measuring._cluster = mock.AsyncMock(client_nodes=("n1", "n2", "n3"))
     cluster.leader.return_value = "n1"
     assert asyncio.run(measuring._typical_failover_s(8.5)) == typical_s
@@ -301,6 +302,27 @@ def measure(monkeypatch):
     monkeypatch.setattr(calibration, "measure", measure)
     monkeypatch.setattr(fitting, "FITTED_RUN_S_MIN", 5.0)
     return measure
+
+
+ALL = ("n1", "n2", "n3")
+
+
+@pytest.mark.parametrize(
+    ("faults", "spared", "scope"),
+    [
+        (("kill",), (), Scope(ALL, ALL, 3)),
+        (("kill", "pause"), ("n1",), Scope(ALL[1:], ALL[1:], 2, ALL[1:])),
+        (("mix(kill:n2,pause:n3)",), (), Scope(("n2",), ("n2",), 1, ("n3",))),
+        (("kill-minority",), (), Scope(ALL, ALL, 1)),
+        (("power-loss",), (), Scope(ALL, ALL, 3)),
+        (("rolling-restart",), (), Scope(restarted=ALL)),
+        (("succession-unnoticed",), (), Scope(paused=ALL)),
+        (("partition", "clock"), (), Scope()),
+    ],
+)
+def test_the_measurement_learns_from_drawn_plans_what_the_faults_do(of, measure, faults, spared, scope):
+    fitted(of("Measured", nodes=3, faults=faults, spared=spared), ["faults"], lambda _line: None)
+    assert measure.call_args.kwargs["scope"] == scope
 
 
 @pytest.mark.parametrize(("name", "faults"), [("Measured", ()), ("Slow", ("pause",))])
