@@ -125,6 +125,11 @@ class OptionalFeatures(Protocol):
         del node
         return None
 
+    async def had_startup_traffic(self, node: str) -> bool:
+        """Return whether a node is known to have talked to another one since the nodes were started."""
+        del node
+        return False
+
     async def packets_sent(self, node: str) -> int:
         """Return a count that rises whenever a node sends something to a client; always 0 if that cannot be seen."""
         del node

@@ -466,7 +466,8 @@ class Verifier:
             may_have_shards=not self._system.serves_with_majority,
         )
         has_peer_traffic = {node: await cluster.has_peer_traffic(node) for node in nodes}
-        return await evidence.silent_nodes(has_peer_traffic, answered)
+        talked_at_start = [node for node in nodes if await cluster.had_startup_traffic(node)]
+        return await evidence.silent_nodes(has_peer_traffic, answered, talked_at_start)
 
     async def _check_cas(self, _probe: Probe) -> Finding:
         what = "a cas succeeds only on the expected value"

@@ -217,19 +217,21 @@ class SilentNode(NamedTuple):
     """A node that never answered a client.
 
     Attributes:
-        has_peer_traffic: None if the cluster cannot see that.
+        has_peer_traffic: since the cluster was ready; None if it cannot see that.
         is_replica: it is a copy of a node that serves; not a shard, and not a service of another kind.
         has_client_role: clients are meant to connect to it.
+        had_startup_traffic: it talked to a peer before the cluster was ready, and not since.
     """
 
     error: str
     has_peer_traffic: bool | None
     is_replica: bool = True
     has_client_role: bool = True
+    had_startup_traffic: bool = False
 
     @property
     def is_dead_replica(self) -> bool:
-        return self.is_replica and self.has_peer_traffic is False
+        return self.is_replica and self.has_peer_traffic is False and not self.had_startup_traffic
 
 
 @dataclass(slots=True)

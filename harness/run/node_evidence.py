@@ -7,6 +7,7 @@ and a *shard* only a part of the keys:
     node          talks to peers   a client that connects to it           result
     a follower    yes              is served                              takes part
     a standby     yes              is refused                             is reported
+    a slow copy   at its start     is refused                             is reported
     a shard       no               is served, for some keys               takes part
     a dead copy   no               is refused, or served by another node  is reported, and rules out a pass
     no server     no               finds nothing there                    is reported
@@ -73,7 +74,10 @@ class NodeEvidence:
         self._may_have_shards = may_have_shards
 
     async def silent_nodes(
-        self, has_peer_traffic: Mapping[str, bool | None], answered: Collection[str]
+        self,
+        has_peer_traffic: Mapping[str, bool | None],
+        answered: Collection[str],
+        talked_at_start: Collection[str],
     ) -> dict[str, SilentNode]:
         """Return the silent nodes, by name. This may send requests.
 
@@ -82,6 +86,7 @@ class NodeEvidence:
         Args:
             has_peer_traffic: for each node; None if the cluster cannot see that.
             answered: the nodes whose clients have already been served, by whichever node.
+            talked_at_start: the nodes that had peer traffic before the cluster was ready.
         """
         client_nodes = self._cluster.client_nodes  # those whose role is to serve clients
         errors: dict[str, str] = {}
@@ -106,6 +111,8 @@ class NodeEvidence:
             # A replica without traffic seems dead. Before it is called so, watch it while updates are made.
             if found.is_dead_replica and serving and await self._try_replication(node, via=serving[0]):
                 found = found._replace(has_peer_traffic=True)
+            if found.is_dead_replica and node in talked_at_start:
+                found = found._replace(had_startup_traffic=True)
             if found.has_client_role or not found.has_peer_traffic:
                 silent[node] = found
         return silent

@@ -44,6 +44,7 @@ class NodeProbe:
         #: By node, the error of its first failed probe. It is the one to report, since faults may cause later ones.
         self._first_errors: dict[str, str] = {}
         self._has_peer_traffic: dict[str, bool | None] = dict.fromkeys(self._nodes)  # None: not known
+        self._talked_at_start: set[str] = set()
         self._events_seen = 0  # how many events of the run's history have been read
         self._attempts = itertools.count()  # numbers the clients of the probes
 
@@ -112,7 +113,9 @@ class NodeProbe:
             if attempt:  # a node may still be recovering
                 await asyncio.sleep(PAUSE_S)
             await self._note_traffic(self._nodes)
-            silent = await evidence.silent_nodes(self._has_peer_traffic, self._answered)
+            silent = await evidence.silent_nodes(
+                self._has_peer_traffic, self._answered, self._talked_at_start
+            )
             # Try again only for a node that should hold a copy of the data, but has no peer traffic.
             if not any(node.is_dead_replica for node in silent.values()):
                 break
@@ -154,6 +157,11 @@ class NodeProbe:
             if self._has_peer_traffic[node]:
                 continue
             seen = await self._run.cluster.has_peer_traffic(node)
+            is_first_look = (
+                self._has_peer_traffic[node] is None
+            )  # the kernel soon forgets a closed connection
+            if seen is False and is_first_look and await self._run.cluster.had_startup_traffic(node):
+                self._talked_at_start.add(node)
             if seen is not None:
                 self._has_peer_traffic[node] = seen
 

@@ -35,6 +35,8 @@ def check_participation(silent: Mapping[str, SilentNode]) -> tuple[Check, ...]:
     if not silent:
         return ()
     lines = [describe_silent({name: node.error for name, node in silent.items()})]
+    if early := [name for name, node in silent.items() if node.had_startup_traffic]:
+        lines.append(f"{', '.join(early)} talked to other nodes only before the cluster was ready")
     inactive = [name for name, node in silent.items() if node.is_dead_replica]  # no traffic with its peers
     if inactive:
         lines.append(

@@ -49,9 +49,16 @@ def serve(stream):
         stream.write(json.dumps(response) + chr(10))
         stream.flush()
 
-listener = socket.create_server(("", 7000))
 while mode == "idle" and address != primary and (link := socket.socket()).connect_ex((primary, 7000)):
     time.sleep(0.1)
+while mode == "copies at its start" and address != primary:
+    with socket.socket() as link:
+        if not link.connect_ex((primary, 7000)):
+            link.sendall(b'["read", "all"]' + bytes([10]))
+            link.recv(99)
+            break
+    time.sleep(0.05)
+listener = socket.create_server(("", 7000))
 while True:
     _thread.start_new_thread(serve, (listener.accept()[0].makefile("rw"),))
 """
@@ -147,6 +154,20 @@ class ResetConnections(Standbys):
 
     mode = "resets"
     roles, client_roles, settle_s = ("primary", "standby", "standby"), ("primary",), 0
+
+
+class WarmStandbys(ResetConnections):
+    """Each standby asks the primary for its data before it listens, and never again."""
+
+    mode = "copies at its start"
+
+
+class ColdStandbys(WarmStandbys):
+    mode = "detached"
+
+
+class WarmBehindDriver(AlwaysPrimary):
+    mode = "copies at its start"
 
 
 class Shards(Standbys):

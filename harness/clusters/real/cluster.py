@@ -63,6 +63,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._recovery: Recovery | None = None  # the latest result of `recover`, which its caller completes
         self._removed: dict[str, str] = {}  # see `Recovery`
         self._maybe_removed: dict[str, str] = {}
+        self._started_ns = 0  # when the nodes were started, on the loop's monotonic clock
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -110,6 +111,7 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def open(self) -> None:
         machines = self.machines
+        self._started_ns = self._loop.monotonic_ns()
         try:
             (machines.directory / "nodes").mkdir(exist_ok=True)
             await machines.open(self.supervisor.launch)
@@ -252,6 +254,10 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def has_peer_traffic(self, node: str) -> bool | None:
         return await self.machines.has_peer_traffic(node, self.now_ns() / 1e9)
+
+    async def had_startup_traffic(self, node: str) -> bool:
+        within_s = (self._loop.monotonic_ns() - self._started_ns) / 1e9
+        return bool(await self.machines.has_peer_traffic(node, within_s))
 
     async def packets_sent(self, node: str) -> int:
         return await self.machines.packets_sent(node)

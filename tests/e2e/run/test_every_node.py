@@ -62,6 +62,17 @@ def test_a_shard_without_a_key_in_use_passes_unless_it_looks_like_a_dead_replica
     assert "waited for a majority" not in done.stdout  # these nodes never talk to each other
 
 
+@pytest.mark.parametrize("cluster", ["virtual", pytest.param("local", marks=pytest.mark.system)])
+@pytest.mark.parametrize(
+    ("adapter", "code"),
+    [("WarmStandbys", 0), ("ColdStandbys", 2), pytest.param("WarmBehindDriver", 0, marks=LONG)],
+)
+def test_a_copy_before_the_cluster_was_ready_is_evidence(run, cluster, adapter, code):
+    done = run(adapter, "--keys", 1, "--time-limit", 1, cluster=cluster)
+    assert done.returncode == code, done.stdout
+    assert ("n2, n3 talked to other nodes only before" in done.stdout) == (code == 0)
+
+
 def test_probes_reach_a_shard_that_has_the_even_numbers(run):
     done = run("NumberedShards", "--nodes", 2, "--keys", 1, "--time-limit", 1)
     assert (done.returncode, "never answered" in done.stdout) == (0, False), done.stdout
@@ -98,6 +109,7 @@ def test_every_report_of_a_night_names_the_silent_nodes(cli, tmp_path, adapter, 
     ("adapter", "nodes", "code", "not_ok"),
     [
         ("Standbys", 3, 0, {"every node": "skipped", "stale reads": "skipped"}),
+        ("WarmBehindDriver", 3, 0, {"every node": "skipped", "stale reads": "skipped"}),
         ("Standbys", 1, 0, {"stale reads": "skipped"}),
         ("Detached", 3, 2, {"every node": "unknown", "stale reads": "skipped"}),
         ("DetachedBehindDriver", 3, 2, {"every node": "unknown", "stale reads": "skipped"}),
