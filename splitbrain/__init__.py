@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.testing.simulate import simulate
     from splitbrain.harness.workloads.own import Workload
 
-__version__ = "0.11.0.dev0"
+__version__ = "0.12.0.dev0"
 
 __all__ = [
     "AnyOf",

@@ -482,10 +482,49 @@ def test_a_failure_of_1cfa17a6_keeps_its_clean_trials_until_an_edit(stored, monk
     assert failure.evidence.clean == clean_trials
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize(("time", "code"), [("040612", 1), ("040757", 1), ("041150", 0), ("041405", 0)])
+def test_the_runs_of_b80663d9_keep_their_verdicts(cli, stored, time, code):
+    place = stored("b80663d9/project")
+    (run,) = place.glob(f"store/*T{time}-*")
+    assert cli("check", run, cwd=place).returncode == code
+    assert cli("report", run, cwd=place).returncode == 0
+    assert cli("store", "verify", run, cwd=place).returncode == 0
+
+
+@pytest.mark.integration
+def test_the_run_of_b80663d9_whose_checker_raised_has_a_report(cli, stored):
+    place = stored("b80663d9/project")
+    (run,) = place.glob("store/*T041101-*")
+    assert cli("report", run, cwd=place).returncode == 0
+    assert find_results(run).signature == "Sums: checker-error (Solo)"
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("host_tracer")
+@pytest.mark.parametrize("pattern", cases(["counter-*", "registers-*"], default=["counter-*"]))
+def test_the_cut_failures_of_b80663d9_are_found_again(cli, stored, pattern):
+    place = stored("b80663d9/project")
+    done = cli("replay", *place.glob(f"failures/{pattern}"), "--json", cwd=place)
+    assert done.returncode == 1, done
+    assert done.json["reproduced"] == 1
+
+
+@pytest.mark.integration
+def test_the_sweep_of_b80663d9_keeps_its_seeds(cli, stored):
+    place = stored("b80663d9/project")
+    (file,) = place.glob("store/*sweep*")
+    require_same_server(place, file)
+    done = cli("sweep", "--resume", file, "--budget", 0, "--json", cwd=place)
+    assert done.returncode == 0, done
+    assert done.json["seeds"] == 2
+
+
 #: The settings of each stored project that has `[accept]`.
 ACCEPTING = [
     ("3b43b6ff/project", "splitbrain.toml"),
     ("1cfa17a6/project", "splitbrain.toml"),
+    ("b80663d9/project", "splitbrain.toml"),
     ("5dadeafe/projects", "tiny/tiny.toml"),
     ("48da8149/project", "splitbrain.toml"),
     ("915b53f3/project", "splitbrain.toml"),
@@ -523,4 +562,8 @@ def test_a_night_on_a_stored_project_keeps_its_failures_accepted(cli, stored, li
     red = [finding["name"] for finding in findings if finding["accepted"] is None and finding["runs"]]
     assert set(red) <= NEVER_ACCEPTED
     assert night.json["accepted_runs"]
-    assert night.returncode == (1 if red else 0), night.stdout
+    has_unfinished_confirm = archive == "b80663d9/project"
+    if has_unfinished_confirm:
+        assert night.json["code"] == "too-few-tries"
+    else:
+        assert night.returncode == (1 if red else 0), night.stdout
