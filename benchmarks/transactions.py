@@ -12,6 +12,7 @@ keys at a time, of which each is left for a new one after 32 writes, as Elle's g
     snapshot       reads at one moment and commits at a later one; the first committer wins
     committed      lets each read see the latest commit
     lagging        is serializable, but read-only transactions use a replica that lags
+    replica        is like snapshot, but every transaction reads from a replica that lags
 
 Times are of the check alone, in seconds of the clock and of the processor. Memory is the most that the process has
 held, with the history. Three options instead measure `splitbrain check` as a whole process, from a file. Their exit
@@ -46,13 +47,13 @@ from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 
 WRITES_MAX = 32  # to a key that is retired
-LAG_MAX = 5_000
 #: The strongest model that each store keeps.
 LEVELS = {
     "serializable": "strict-serializable",
     "snapshot": "strong-snapshot-isolation",
     "committed": "read-committed",
     "lagging": "strong-session-serializable",
+    "replica": "snapshot-isolation",
 }
 
 
@@ -66,6 +67,7 @@ class Shape:
     timeouts: float = 0.0  # the share of transactions
     retires_keys: bool = True
     values: int = 0  # if not 0, writes draw from so many values, which then repeat
+    lag_max: int = 5_000  # of a replica; a transaction takes about 1,000
 
 
 EASY = Shape()
@@ -93,7 +95,7 @@ class Store:
 
     def perform(self, ops: list, moments: list[int], now: int) -> list | None:
         """Commit a transaction whose steps read at these moments. Return the steps with results; None if it aborts."""
-        if self.kind == "snapshot":
+        if self.kind in ("snapshot", "replica"):
             for f, key, _ in ops:
                 if f != "r" and self.commit_times.get(key, [-1])[-1] >= moments[0]:
                     return None
@@ -166,7 +168,9 @@ def make(
                 view = start
                 commit = rng.randrange(start + 1, end)
             elif store == "lagging" and all(f == "r" for f, _, _ in ops):
-                view = max(oldest_view[client], commit - rng.randrange(LAG_MAX))
+                view = max(oldest_view[client], commit - rng.randrange(shape.lag_max))
+            elif store == "replica":
+                view = start - rng.randrange(shape.lag_max)
             oldest_view[client] = view
             moments = [view] * len(ops)
             if store == "committed":

@@ -148,7 +148,8 @@ class OrderSearch:
             split: 1 for snapshot isolation, and 0 for a serial order.
             previous: for each transaction, one that it must follow in its process, or -1.
             begun: for each, a time. It must follow all that completed before that time.
-            estimate: for each, a number by which the first order is sorted. That order must respect `begun`.
+            estimate: for each node, a number by which the first order is sorted. That order must respect `begun`,
+                and no start may have a higher number than its commit.
         """
         self.steps = 0
         self.contradictions = []
@@ -177,13 +178,12 @@ class OrderSearch:
         self._position = full(nodes, NONE)
         ended: Ints = versions.columns.ret  # for each transaction, the time of its completion
         took_effect: Ints = versions.took_effect
-        by_estimate: Ints = sort_order(estimate)  # the transactions
+        by_estimate: Ints = sort_order(estimate)  # the sort is stable, so a start precedes its commit
         order: Vector = Vector()
-        for n in range(len(by_estimate)):
-            t = by_estimate[n]
-            if took_effect[t] == 0:
-                continue
-            for node in range(self._start_of(t), self._commit_of(t) + 1):
+        for n in range(nodes):
+            node = by_estimate[n]
+            t = node >> split
+            if took_effect[t] == 1:
                 self._begun[node] = begun[t]
                 self._ended[node] = ended[t]
                 self._position[node] = order.size

@@ -374,6 +374,43 @@ def estimate_stale_reads(
     return 0
 
 
+def estimate_old_snapshots(
+    by_commit: Ints,
+    took_effect: Ints,
+    previous: Ints,
+    read_start: Ints,
+    reads: Ints,
+    write_start: Ints,
+    writes: Ints,
+    key_of: Ints,
+    writer_of: Ints,
+    commit: Ints,
+    start: Ints,
+) -> int:
+    """Set `start` to the oldest snapshot that each transaction can have had. `by_commit` lists them by `commit`.
+
+    It has what the transaction read, the last write of each key that it writes, and its `previous`.
+    """
+    last_commit: Ints = full(len(key_of), 0)  # by key
+    for position in range(len(by_commit)):
+        t = by_commit[position]
+        if took_effect[t] == 0:
+            continue
+        soonest = 0
+        if previous[t] >= 0:
+            soonest = commit[previous[t]]
+        for n in range(read_start[t], read_start[t + 1]):
+            writer = writer_of[reads[n]]
+            if writer >= 0:
+                soonest = max(soonest, commit[writer])
+        for n in range(write_start[t], write_start[t + 1]):
+            soonest = max(soonest, last_commit[key_of[writes[n]]])
+        for n in range(write_start[t], write_start[t + 1]):
+            last_commit[key_of[writes[n]]] = commit[t]
+        start[t] = min(soonest + 1, commit[t])
+    return 0
+
+
 def link_sessions(status: Ints, process: Ints, took_effect: Ints, previous: Ints) -> int:
     """Set `previous` to each transaction's last committed predecessor in its process, or -1.
 

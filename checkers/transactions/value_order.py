@@ -131,8 +131,8 @@ def _search_of(
         writes=_column(range(write_start[-1])),
     )
     begun = _column(call.call for call in calls)
-    # The midpoints are doubled, so that they are whole.
-    midpoints = _column(call.call + (call.ret or call.call) for call in calls)
+    # The midpoints are doubled, so that they are whole. A transaction that is split has one for each of its nodes.
+    midpoints = _column(call.call + (call.ret or call.call) for call in calls for _ in range(1 + split))
     search = OrderSearch(columns, split, _column(previous), begun, midpoints)
     search.match_values(
         value_of, _starts(map(len, alike.values())), _column(chain.from_iterable(alike.values()))

@@ -23,7 +23,7 @@ from itertools import combinations
 from typing import Any
 
 from splitbrain.checkers.compiled import passes
-from splitbrain.checkers.compiled.arrays import Column, counting, full
+from splitbrain.checkers.compiled.arrays import Column, counting, full, sort_order
 from splitbrain.checkers.compiled.dependencies import VersionOrder
 from splitbrain.checkers.compiled.ordering import OrderSearch
 from splitbrain.checkers.compiled.passes import (
@@ -42,6 +42,7 @@ from splitbrain.checkers.transactions.parts import TWO_CYCLE_KINDS, CycleKind, P
 
 #: The search for an order may take so many steps, plus so many for each transaction. Most need under 200 each.
 _ORDER_STEPS, _ORDER_STEPS_EACH = 5_000_000, 5_000
+_OLD_SNAPSHOT_STEPS_EACH = 200  # if that guess needs more, the next one is better
 _ORDER_STEPS_AT_ONCE = 1_000_000  # between them, signal handlers can run: Ctrl-C, and the budget
 
 
@@ -97,10 +98,13 @@ class Versions:
     late_count: int = 0
     committed: Versions | None = None
 
-    def guess_order(self, time_order: int = REAL_TIME_ORDER, *, has_snapshots: bool = False) -> None:
+    def guess_order(
+        self, time_order: int = REAL_TIME_ORDER, *, has_snapshots: bool = False, are_old: bool = False
+    ) -> None:
         """Search for an order that respects `time_order`, store it in `rank`, and count what contradicts it.
 
-        The order is serial; with `has_snapshots`, transactions may overlap as under snapshot isolation.
+        The order is serial; with `has_snapshots`, transactions may overlap as under snapshot isolation. The search
+        starts with each snapshot next to its commit; with `are_old`, as long before it as possible.
         """
         columns = self.columns
         txn_count = len(columns.call)
@@ -113,8 +117,14 @@ class Versions:
             begun = full(txn_count, 0)  # before every completion
 
         split = int(has_snapshots)
-        search = OrderSearch(self, split, previous, begun, self._estimated_times(time_order, previous))
-        steps_max = _ORDER_STEPS + _ORDER_STEPS_EACH * txn_count
+        estimate = commits = self._estimated_times(time_order, previous)
+        if has_snapshots:
+            estimate = full(2 * txn_count, 0)
+            estimate[0::2] = self._oldest_snapshots(commits, previous) if are_old else commits
+            estimate[1::2] = commits
+        search = OrderSearch(self, split, previous, begun, estimate)
+        steps_each = _OLD_SNAPSHOT_STEPS_EACH if are_old else _ORDER_STEPS_EACH
+        steps_max = _ORDER_STEPS + steps_each * txn_count
         is_finished = False
         while not is_finished and search.steps < steps_max:
             is_finished = search.run(_ORDER_STEPS_AT_ONCE)
@@ -157,6 +167,24 @@ class Versions:
                 previous, self.read_start, self.reads, self.write_start, self.writer_of, estimate
             )
         return estimate
+
+    def _oldest_snapshots(self, commits: Column, previous: Column) -> Column:
+        """Return the earliest time at which each transaction can have started, given the times of the commits."""
+        starts = commits[:]
+        passes.estimate_old_snapshots(
+            sort_order(commits),
+            self.took_effect,
+            previous,
+            self.read_start,
+            self.reads,
+            self.write_start,
+            self.writes,
+            self.key_of,
+            self.writer_of,
+            commits,
+            starts,
+        )
+        return starts
 
     def copy(self) -> Versions:
         """Return a copy with its own `rank`."""

@@ -197,10 +197,15 @@ def _guesses(versions: Versions, level: Level) -> Iterator[Versions]:
         guess = versions.copy()
         guess.guess_order(REAL_TIME_ORDER, has_snapshots=True)
         yield guess
-    if level.time_order != REAL_TIME_ORDER:
+    if level.time_order == REAL_TIME_ORDER:
+        return
+    if has_snapshots:  # as from a replica that lags
         guess = versions.copy()
-        guess.guess_order(level.time_order, has_snapshots=has_snapshots)
+        guess.guess_order(level.time_order, has_snapshots=True, are_old=True)
         yield guess
+    guess = versions.copy()
+    guess.guess_order(level.time_order, has_snapshots=has_snapshots)
+    yield guess
 
 
 def is_short(versions: Versions) -> bool:

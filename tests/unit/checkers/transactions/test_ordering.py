@@ -73,6 +73,16 @@ def test_a_correct_store_passes_without_the_dependency_graph(monkeypatch, store,
     assert check_rw_register(busy_history(store, **shape), model=model).valid == "valid"
 
 
+@pytest.mark.integration
+def test_old_snapshots_need_few_steps(monkeypatch):
+    monkeypatch.setattr(versions, "_ORDER_STEPS", 0)
+    monkeypatch.setattr(versions, "_ORDER_STEPS_EACH", 0)
+    monkeypatch.delattr(violations, "_refine_and_decide")
+    shape = stores.Shape(clients=4, keys=1000, steps=3, timeouts=0.01, retires_keys=False, lag_max=50_000)
+    history = stores.make(3000, lists=False, store="replica", shape=shape)
+    assert check_rw_register(history, model="snapshot-isolation").valid == "valid"
+
+
 @pytest.mark.parametrize("model", ["strict-serializable", "serializable", "snapshot-isolation"])
 def test_one_anomaly_in_a_busy_history_is_found(model):
     lines = list(busy_history("serializable", keys=1000, steps=8).lines)
@@ -160,6 +170,7 @@ def test_the_replay_does_not_trust_the_search(monkeypatch, history, order, mispl
 def test_a_search_without_steps_changes_no_verdict(monkeypatch):
     monkeypatch.setattr(versions, "_ORDER_STEPS", 0)
     monkeypatch.setattr(versions, "_ORDER_STEPS_EACH", 0)
+    monkeypatch.setattr(versions, "_OLD_SNAPSHOT_STEPS_EACH", 0)
     history = busy_history("snapshot", count=40, clients=8, keys=6)
     assert check_rw_register(history, model="snapshot-isolation").valid == "valid"
     assert check_rw_register(history, model="serializable").valid == "invalid"
