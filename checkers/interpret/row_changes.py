@@ -127,6 +127,15 @@ class RowChanges:
             creators = [write for write in writes if write.outcome == "ok" and write.verb != UPDATE]
             self._creators[key] = sorted(creators, key=lambda write: write.end)
         self._delete_times = {key: self._times_of(deletes) for key, deletes in self._deletes.items()}
+        self._write_times = {
+            key: _Intervals((write.invoked, write.deadline) for write in writes)
+            for key, writes in self.writes.items()
+        }
+        # The committed deletes of each key, in the order of their ends.
+        self._committed_deletes: dict[Hashable, list[Statement]] = {}
+        for key, deletes in self._deletes.items():
+            committed = [delete for delete in deletes if delete.outcome == "ok"]
+            self._committed_deletes[key] = sorted(committed, key=lambda delete: delete.end)
         self._range_delete_times = self._times_of(self._range_deletes)
         self._deletes_of_reinserted = self._find_deletes_of_reinserted()
 
@@ -202,6 +211,16 @@ class RowChanges:
         if self.has_initial_row(statement.call.key):
             return not self.may_be_deleted(statement.key, 0, statement.answered)
         return False
+
+    def is_surely_absent(self, statement: Statement) -> bool:
+        """Whether no write can have made the statement's row since its last delete, or since the log began."""
+        deletes = self._committed_deletes.get(statement.key, [])
+        ended = bisect_left(deletes, statement.start, key=lambda delete: delete.end)
+        if not ended and self.has_initial_row(statement.call.key):
+            return False
+        since = deletes[ended - 1].start if ended else 0
+        writes = self._write_times.get(statement.key)
+        return writes is None or not writes.overlap(since, statement.answered)
 
     def _find_deletes_of_reinserted(self) -> dict[Hashable, list[Statement]]:
         """Return the deletes, also of ranges, of each key that has a committed insert and another origin of its row."""

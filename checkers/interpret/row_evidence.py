@@ -11,6 +11,8 @@
 
 A count of 0 needs a declaration, because the statement may have had a condition that the log omits, as in optimistic
 locking. Besides, MySQL does not count a row that already has the new value. No condition explains a count of 1.
+But in some stores an update creates a missing row. So its count of 1 is checked only after a declaration on counts, or
+if another update has left a missing row alone.
 
 The checkers take a row whose value is null for absent, and an update without a count for a write. So a row that may
 hold null is not required to be there, and one that such an update may have missed is not required to be absent.
@@ -47,6 +49,10 @@ LATE_COMMIT = "commit-is-logged-late"
 #: The words of the declarations in `History.ignored`. If both of a pair are given, the first one holds.
 EXACT_COUNTS, HIDDEN_CONDITIONS = "exact_counts", "hidden_conditions"
 UNIQUE_INSERTS, REPLACING_INSERTS = "unique_inserts", "replacing_inserts"
+_DECLARE_UPDATES = (
+    f"give {assume_option(EXACT_COUNTS)} if an update creates no row; or else rename it, as in "
+    "--field f=op:update=upsert"
+)
 _IF_EXACT = "if 0 rows means that the row was absent, or for an insert that it was there"
 _IF_CONDITIONAL = (
     "if the log omits a condition, or a row that already has the value is not counted, as in MySQL"
@@ -111,6 +117,12 @@ class RowEvidence:
                 self._uncertain_since[key] = min(
                     statement.start, self._uncertain_since.get(key, statement.start)
                 )
+
+        missed = [
+            one for one in statements if one.verb == UPDATE and one.changed is False and one.outcome == "ok"
+        ]
+        is_declared = EXACT_COUNTS in declared or HIDDEN_CONDITIONS in declared
+        self._updates_need_rows = is_declared or any(map(self._changes.is_surely_absent, missed))
 
         #: For each remedy, the first thing that could not be checked without it.
         self._unchecked: dict[str, str] = {}
@@ -217,6 +229,9 @@ class RowEvidence:
         if is_created and not changes.may_be_deleted(statement.key, 0, statement.end):
             return []
         if not self._can_require_row(statement):
+            return []
+        if statement.verb == UPDATE and not self._updates_need_rows:
+            self._leave_unchecked(statement, _DECLARE_UPDATES)
             return []
 
         if not changes.has_ordered_keys or key == "":

@@ -1,14 +1,17 @@
 """Finds a cell that the check has not read, and that could explain a violation.
 
-A *cell* is the value of one field in one operation. It *sets its operation apart* if most operations of that name
-have another value there:
+A *cell* is the value of one field in one operation. It *sets its operation apart* if the other operations of that name
+have a usual value, and it has another:
 
     field        on the four commits of a log      the last commit is
     sqlstate     none, none, "00000", "40001"      set apart, so it may have failed
+    region       "eu", "us", "us", "ap"            not set apart: the field has no usual value
     lsn          17, 18, 25, 31                    not set apart: the field differs everywhere
     isolation    "ssi", "ssi", "ssi", "ssi"        not set apart: the field is the same everywhere
 
-Only values decide, and never the name of the field. A `Call` is an invocation with its completion.
+A *label* sets nothing apart. That is a value which the client has everywhere else too, or which is common on operations
+of other names. Only values decide, and never the name of the field.
+A `Call` is an invocation with its completion.
 """
 
 from __future__ import annotations
@@ -30,6 +33,8 @@ from splitbrain.checkers.interpret.statements import outcome_of_commit
 
 #: A field with more values than this on one kind of operation holds times, IDs or measurements.
 _CATEGORIES_MAX = 8
+#: A value is usual if at least the first share of the operations have it, and rare if at most the second does.
+_USUAL_SHARE, _RARE_SHARE = 0.75, 0.1
 
 
 class UnreadField(NamedTuple):
@@ -82,11 +87,14 @@ def doubt_on_cells(
 ) -> Assumption | None:
     """Return an assumption if a cell sets one of the `suspects`, which are those of a counterexample, apart."""
     succeeded = [call for call in calls if call.status == "ok"]
+    cited = set(map(id, suspects))
     for field in fields:
         cells = {id(call): _comparable(field.cell_of(call), call) for call in succeeded}
         if _describes_key(succeeded, cells):
             continue
-        apart = [call for call in suspects if call.status == "ok" and _is_apart(call, succeeded, cells)]
+        apart = [
+            call for call in suspects if call.status == "ok" and _is_apart(call, succeeded, cited, cells)
+        ]
         if not apart:
             continue
         # Quote the likeliest cause: the query of a scan, a cell that looks like a failure, or else the latest.
@@ -142,8 +150,8 @@ def _describes_key(calls: Sequence[Call], cells: Mapping[int, Hashable]) -> bool
     return len(cell_by_key) < sum(call.key is not None for call in calls)  # some key must show it twice
 
 
-def _is_apart(call: Call, calls: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:
-    """Whether the cell of this call sets it apart. `cells` are by the identity of a call."""
+def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapping[int, Hashable]) -> bool:
+    """Whether the cell of this call sets it apart. `suspects` and `cells` name calls by their identity."""
     cell = cells[id(call)]
     if cell is None:
         return False
@@ -151,34 +159,32 @@ def _is_apart(call: Call, calls: Sequence[Call], cells: Mapping[int, Hashable]) 
     if call.f == SCAN and call.key is None and not call.argument and _is_sentence(cell):
         return True
 
-    peer_cells = [cells[id(other)] for other in calls if other.f == call.f]
-    if len(peer_cells) == 1:  # it is the only one of its name, so it is compared with the other operations
-        other_cells = [cells[id(other)] for other in calls if other is not call]
-        return any(usual != cell for usual in _majority(other_cells))
-    if cell in _majority(peer_cells):
-        return False
-
-    values = set(peer_cells) - {None}
+    peer_cells = [cells[id(other)] for other in calls if other.f == call.f and other is not call]
+    values = {cell, *peer_cells} - {None}
     if len(values) > _CATEGORIES_MAX:
         return False
-    if _differs_everywhere(peer_cells):
-        # Among few operations, codes differ everywhere too. But they stand beside a code for success.
-        return _is_beside_success_code(cell, values)
-    return True
+    if peer_cells.count(cell) < len(peer_cells) / 2 and _is_beside_success_code(cell, values):
+        return True
+    if _is_label(call, [other for other in calls if id(other) not in suspects], cells):
+        return False
+
+    if len(peer_cells) < 2:  # too few to have a usual value, so it is compared with all operations
+        peer_cells = [cells[id(other)] for other in calls if other is not call]
+    if not peer_cells:
+        return False
+    usual, count = Counter(peer_cells).most_common(1)[0]
+    if usual is not None and count == 1:
+        return False
+    return usual != cell and count >= _USUAL_SHARE * len(peer_cells)
 
 
-def _majority(cells: Sequence[Hashable]) -> list[Hashable]:
-    """Return the value that more than half of the cells have, in a list; an empty list if there is none."""
-    return [value for value, count in Counter(cells).most_common(1) if 2 * count > len(cells)]
-
-
-def _differs_everywhere(cells: Sequence[Hashable]) -> bool:
-    """Whether the cells hardly repeat a value, as times and IDs do."""
-    filled = [cell for cell in cells if cell is not None]
-    distinct_count = len(set(filled))
-    if len(filled) < 3:  # two values show little, unless other operations have none
-        return distinct_count == len(cells)
-    return distinct_count > 0.75 * len(filled)
+def _is_label(call: Call, others: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:
+    """Whether the cell of this call is a label, judging by the `others`, which are not part of the counterexample."""
+    cell = cells[id(call)]
+    if {cells[id(other)] for other in others if other.process == call.process} == {cell}:
+        return True
+    of_other_names = [cells[id(other)] for other in others if other.f != call.f]
+    return of_other_names.count(cell) > _RARE_SHARE * len(of_other_names)
 
 
 def _is_beside_success_code(cell: Hashable, values: Collection[Hashable]) -> bool:

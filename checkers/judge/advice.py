@@ -88,10 +88,12 @@ def notes_on_missed_commits(history: History, verdict: Verdict, request: Request
         rivals = {f"strong-session-{base}": own, **rivals}
     for model, finding in rivals.items():
         seconds = min(request.budget.seconds_left(), _RIVAL_SECONDS) / 2
+        if seconds <= 0:
+            break
         trial = replace(request.brief(), budget=replace(request.budget, seconds=seconds, started_s=now_s()))
         call = CheckerCall(verdict.checker, {"model": model})
         with suppress(ValueError):  # the history lacks what that model needs
-            if seconds > 0 and by_target(history, call, trial).verdicts[0].valid == "invalid":
+            if by_target(history, call, trial).verdicts[0].valid == "invalid":
                 return [f"{finding}. {verdict.model} permits that; --model {model} forbids it"]
     return []
 

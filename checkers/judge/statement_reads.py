@@ -26,7 +26,7 @@ from splitbrain.checkers.interpret.row_evidence import GIVE_INITIAL_ROWS, RECORD
 from splitbrain.checkers.judge.judgement import Judgement
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.transactions import Anomalies, Transaction, rows, show_value, transactions_of
-from splitbrain.checkers.transactions.isolation import ANOMALIES, forbids, models_in, violated
+from splitbrain.checkers.transactions.isolation import ANOMALIES, DIRTY_READ, forbids, models_in, violated
 from splitbrain.checkers.verdict import Verdict
 
 #: A key as text, with a value. The result of a scan may spell the key 1 as "1", and give `PRESENT` as the value.
@@ -107,7 +107,10 @@ def _forbidden_and_allowed(target: object) -> tuple[frozenset[str], frozenset[st
     forbidden: set[str] = set()
     for model in models_in(str(target.options.get("model", "strict-serializable"))):
         forbidden |= forbids("read-atomic" if model == "causal" else model)
-    return frozenset(forbidden), frozenset(str(target.options.get("allow", "")).split("+"))
+    allowed = set(str(target.options.get("allow", "")).split("+"))
+    if not allowed.isdisjoint(("G1a", "G1b")):  # the same reads, in a transaction that commits
+        allowed.add(DIRTY_READ)
+    return frozenset(forbidden), frozenset(allowed)
 
 
 def _steps_of(call: Call) -> list[tuple[str, Any, Any]]:
@@ -259,9 +262,9 @@ def _report_read(reader: Call, item: _Item, writer: Call | None, findings: Anoma
     elif writer is reader:
         name, problem = "future-read", "it wrote that value only later"
     elif writer.status == "fail":
-        name, problem = "G1a", "the transaction that wrote it failed"
+        name, problem = DIRTY_READ, "the transaction that wrote it failed"
     else:
-        name, problem = "G1b", "its writer overwrote that value before the commit"
+        name, problem = DIRTY_READ, "its writer overwrote that value before the commit"
     message = f"a transaction that did not commit read {show_value(value)} from key {key}, but {problem}"
     involved = [reader] if writer is None or writer is reader else [reader, writer]
     transactions = [Transaction(call, tuple(_steps_of(call))) for call in involved]

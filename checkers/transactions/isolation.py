@@ -38,11 +38,15 @@ from splitbrain.checkers.history import CheckerCallError
 #: order or of real time.
 CYCLES = ("G0", "G1c", "OTV", "fractured-read", "lost-update", "G-single", "G-nonadjacent", "G2-item")
 SUFFIXES = ("", "-process", "-realtime")
+#: A read of an uncommitted write in a transaction that does not commit. SQL forbids it; Adya's G1a and G1b concern only
+#: readers that commit.
+DIRTY_READ = "dirty-read"
 
 # The anomalies that each model forbids; `_BASE_MODELS` spells out the abbreviations. The "...-cycle-exists" anomalies
 # are Elle's names for a cycle that it could not classify.
 _RU = frozenset({"G0", "duplicate-elements", "unexpected-element", "cyclic-versions", "PL-1-cycle-exists"})
-_RC = _RU | {"G1a", "G1b", "G1c", "incompatible-order", "dirty-update", "future-read", "PL-2-cycle-exists"}
+_G1 = frozenset({"G1a", "G1b", "G1c"})
+_RC = _RU | _G1 | {DIRTY_READ, "incompatible-order", "dirty-update", "future-read", "PL-2-cycle-exists"}
 _MAV = _RC | {"OTV"}
 _RA = _MAV | {"internal", "fractured-read"}
 _CS = _RC | {"lost-update"}

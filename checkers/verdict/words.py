@@ -16,6 +16,7 @@ _MEANINGS = {
     "G0": "a cycle of writes that overwrite each other",
     "G1a": "a read of an aborted write",
     "G1b": "a read of a transaction's intermediate write",
+    "dirty-read": "a transaction that did not commit read a value that was never committed",
     "G1c": "a cycle of transactions that read or overwrite each other's writes",
     "G-single": "a dependency cycle in which one transaction misses a write",
     "G-nonadjacent": "a dependency cycle with several missed writes (rw edges), no two of them consecutive",

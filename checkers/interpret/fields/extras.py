@@ -31,7 +31,9 @@ from splitbrain.checkers.history.assumptions import (
     EITHER,
     INVALID,
     VALID,
+    Alternative,
     Assumption,
+    assume_field,
     assume_option,
     by_fields,
     field_options,
@@ -92,7 +94,8 @@ MAYBE = "maybe"
 _ECHOED_RESULTS = EchoedResults(
     "the result of each write, which is its own value and not the previous one,",
     VALID,
-    remedy="give --assume previous-values if a write must return the previous value, or else --model kv",
+    (Alternative((assume_field("previous_values"),), meaning="if a write must return the previous value"),),
+    remedy="give --model kv if it need not",
     chosen="was taken for an acknowledgment",
 )
 

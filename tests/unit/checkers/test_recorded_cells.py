@@ -6,6 +6,11 @@ import shlex
 import pytest
 
 from splitbrain import HistoryError
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.interpret.files import parse_history
+from splitbrain.checkers.judge.advice import notes_on_missed_commits
+from splitbrain.checkers.judge.targets import Request
 from splitbrain.harness.cli import main
 from tests.support.layouts import LAYOUTS, text_of, verdict_of
 
@@ -177,13 +182,36 @@ def test_a_delete_outside_a_transaction_that_misses_its_row_is_asked_about(layou
 def test_the_count_of_a_range_is_named_and_leaves_the_other_counts_checked(layout, f):
     log = [*SETUP, *txn(op(f, gte=1, lt=5, rows=2)), select(1, None)]
     assert answers_to(log, layout, strict=True) == {"irrelevant-results": "valid"}
-    assert verdict_of([*log, op("update", 1, 11, rows=1)], layout).valid == "invalid"
+    verdict = verdict_of([*log, op("update", 1, 11, rows=1)], layout, fields=["assume=exact-counts"])
+    assert verdict.valid == "invalid"
 
 
 def test_no_condition_explains_a_count_of_1(layout):
     log = [*SETUP, *txn(op("delete", 1)), *txn(op("update", 1, 11, rows=1))]
     assert verdict_of(log, layout, fields=["assume=hidden-conditions"]).valid == "invalid"
     assert verdict_of(log, layout, fields=["f=f:update=upsert"]).valid == "valid"
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        txn(op("update", 1, 11, rows=1)),
+        [*SETUP, *txn(op("delete", 1)), *txn(op("update", 1, 11, rows=1))],
+        [*txn(op("update", 1, 11, rows=1)), *txn(op("update", 1, 12, rows=0))],  # a condition has failed
+    ],
+)
+def test_an_update_may_create_its_row(layout, log):
+    log = [*log, select(1, 11)]
+    verdict = verdict_of(log, layout, initial={})
+    assert verdict.valid == "valid"
+    assert "the count of rows of the update" in str(verdict.notes)
+    assert answers_to(log, layout, initial={}, strict=True)["exact-counts"] == "invalid"
+
+
+@pytest.mark.parametrize("missed", [txn(op("update", 9, 90, rows=0)), txn(op("update", 1, 10, rows=0))])
+def test_an_update_that_leaves_a_missing_row_alone_shows_that_updates_create_none(layout, missed):
+    log = [*SETUP, *txn(op("delete", 1)), *missed, *txn(op("update", 1, 11, rows=1))]
+    assert verdict_of(log, layout).valid == "invalid"
 
 
 @pytest.mark.parametrize("model", [None, "read-committed"])
@@ -307,7 +335,15 @@ def test_verbs_of_sql_need_no_begin(layout):
 
 @pytest.mark.parametrize(
     ("seen", "anomalies"),
-    [(10, []), (12, []), (None, []), (30, []), (11, ["G1b"]), (13, ["G1a"]), (9, ["unexpected-element"])],
+    [
+        (10, []),
+        (12, []),
+        (None, []),
+        (30, []),
+        (11, ["dirty-read"]),
+        (13, ["dirty-read"]),
+        (9, ["unexpected-element"]),
+    ],
 )
 @pytest.mark.parametrize("is_scan", [False, True])
 def test_a_transaction_that_rolls_back_reads_only_committed_or_own_values(layout, seen, anomalies, is_scan):
@@ -320,6 +356,17 @@ def test_a_transaction_that_rolls_back_reads_only_committed_or_own_values(layout
     ]
     assert list(verdict_of(log, layout).anomalies) == anomalies
     assert bool(verdict_of(log, layout, "read-uncommitted")) == (seen != 9)
+
+
+def test_a_checker_that_allows_aborted_reads_allows_them_before_a_rollback_too(layout):
+    log = [
+        *SETUP,
+        select(2, 20),
+        *txn(op("update", 1, 13), end="rollback"),
+        *txn(select(1, 13), end="rollback"),
+    ]
+    assert not verdict_of(log, layout, checkers=[CheckerCall("rw-register", {"allow": "G0"})])
+    assert verdict_of(log, layout, checkers=[CheckerCall("rw-register", {"allow": "G1a"})])
 
 
 @pytest.mark.parametrize("level", ["read-uncommitted", "read-committed", "repeatable-read"])
@@ -353,7 +400,7 @@ def test_a_row_that_is_older_than_the_log_is_no_violation(layout, older):
     assert verdict_of(log, layout).valid == "valid"
     with pytest.raises(HistoryError, match="with --initial"):
         verdict_of(log, layout, strict=True)
-    assert verdict_of(log, layout, initial={}).valid == "invalid"
+    assert verdict_of(log, layout, initial={}, fields=["assume=exact-counts"]).valid == "invalid"
 
 
 @pytest.mark.parametrize(
@@ -364,7 +411,7 @@ def test_a_row_that_is_older_than_the_log_is_no_violation(layout, older):
         (30, op("scan", gte=3, result=[3])),
     ],
 )
-@pytest.mark.parametrize(("end", "anomalies"), [("commit", []), ("rollback", ["G1a"])])
+@pytest.mark.parametrize(("end", "anomalies"), [("commit", []), ("rollback", ["dirty-read"])])
 def test_a_dirty_read_is_found_in_each_form_of_result(layout, value, query, end, anomalies):
     log = [*SETUP, select(1, 10), *txn(op("insert", 3, value), end=end), *txn(query, end="rollback")]
     assert list(verdict_of(log, layout, "read-committed", initial={}).anomalies) == anomalies
@@ -392,6 +439,41 @@ def test_a_cell_that_sets_a_commit_apart_is_asked_about(layout, column, fine, fa
         verdict_of(log, layout)
     option = shlex.split(re.search(r"--field ('outcome.*?')", str(error.value))[1])
     assert verdict_of(log, layout, fields=option)
+
+
+def stale_read_among_many():
+    """Four clients take turns. The last read is stale, and belongs to the last client."""
+    log = []
+    for value in range(12):
+        log += [op("write", "k", value), op("read", "k", result=value), op("read", "k", result=value)]
+    log[-1]["result"] = 0
+    return [record | {"process": n % 4} for n, record in enumerate(log)]
+
+
+LABELS = {
+    "of each client": lambda n: "abcd"[n % 4],
+    "of one client": lambda n: "us" if n % 4 == 3 else "eu",
+    "of a pool of threads": lambda n: "abcde"[n * n % 7 % 5],
+    "of two threads": lambda n: "ab"[n // 5 % 2],
+}
+
+
+@pytest.mark.parametrize("label", LABELS)
+def test_a_label_excuses_nothing(layout, label):
+    log = [record | {"x": LABELS[label](n)} for n, record in enumerate(stale_read_among_many())]
+    assert verdict_of(log, layout).valid == "invalid"
+
+
+def test_an_exception_to_a_usual_value_is_asked_about(layout):
+    log = [record | {"x": "strong"} for record in stale_read_among_many()]
+    log[-1]["x"] = "eventual"
+    with pytest.raises(HistoryError, match="eventual"):
+        verdict_of(log, layout)
+
+
+def test_previous_values_may_equal_the_new_ones(layout):
+    log = [op("put", "k", 1, result=previous) for previous in (None, 1, 1)]
+    assert verdict_of([*log, op("get", "k", result=1)], layout, "kv-with-results").valid == "valid"
 
 
 def test_a_declared_cell_is_not_asked_about(layout):
@@ -440,3 +522,11 @@ def test_a_likely_cause_is_named(layout, log, options, note, tmp_path, capsys):
     (path := tmp_path / "history").write_text(text_of(log, layout))
     assert main(["check", str(path), *options]) == 1
     assert note in capsys.readouterr().out
+
+
+def test_a_pass_needs_no_time_for_its_notes(layout):
+    history = parse_history(text_of([*SETUP, *txn(select(1, 10))], layout).encode())
+    grouped = history.origin.with_transactions(history)
+    verdict = verdict_of([*SETUP, *txn(select(1, 10))], layout, "serializable")
+    spent = Budget(seconds=1, started_s=-1)
+    assert notes_on_missed_commits(grouped, verdict, Request(None, (), spent, "auto", "all", "none")) == []
