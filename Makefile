@@ -31,7 +31,7 @@ CLANG_FORMAT ?= clang-format-14
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
-.PHONY: run verdict constraints docker test test-integration test-system test-long test-corpus cover check site pictures format clean
+.PHONY: run verdict constraints docker test test-integration test-system test-long test-corpus compare cover check site pictures format clean
 
 run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the simulator, checked
 	@$(MAKE) $(TOGETHER) verdict $(VENV)/.kernels
@@ -72,6 +72,9 @@ test-long-system: $(VENV)/.dev  ## the half of test-long that needs an idle Linu
 test-corpus: $(VENV)/.dev  ## other projects' histories, which are not in this repository: make test-corpus CORPUS=DIR
 	$(if $(CORPUS),,$(error give the folder of the histories: make test-corpus CORPUS=DIR))
 	$(PYTEST) -m corpus --corpus="$(CORPUS)" tests/unit/checkers $(ARGS)
+
+compare: $(VENV)/.dev   ## this checkout against the last releases, on drawn histories and runs
+	$(BIN)/python -m tests.support.comparison $(ARGS)
 
 cover: $(VENV)/.dev     ## the protocol core's own tests reach every branch of it
 	$(PYTEST) -n $(JOBS) -q -m "not long" --cov=splitbrain.raft.core --cov-branch --cov-fail-under=100 \

@@ -6,22 +6,42 @@ A tenth of the statements read a range of ten keys, and a twentieth delete a key
 from __future__ import annotations
 
 import random
+from dataclasses import dataclass
 
 CLIENTS, KEYS, WIDTH, STEPS = 5, 1_000, 10, 4
 LOST_REPLY_SHARE = 0.001
 WEIGHTS = {"scan": 6, "read": 17, "write": 14, "delete": 3}
 
 
-def records(size, level, *, is_valid=True):
+@dataclass(frozen=True)
+class Application:
+    """What the clients send, and how they log it."""
+
+    clients: int = CLIENTS
+    keys: int = KEYS
+    values: int = 2**48
+    weights: tuple[int, ...] = tuple(WEIGHTS.values())
+
+    def change(self, _rng, op, key, value, _old):
+        """Return the record of a write or a delete, and whether it takes effect. `_old` is None without a row."""
+        if op == "delete":
+            return {"op": op, "key": key}, True
+        return {"op": op, "key": key, "value": value}, True
+
+
+PLAIN = Application()
+
+
+def records(size, level, *, is_valid=True, seed=0, application=PLAIN):
     """Return about so many statements. An invalid log ends with write skew, or with a phantom, in an empty range."""
-    rng, table, log = random.Random(size), {}, []
-    running = {client: _transaction(rng, table, level) for client in range(CLIENTS)}
+    rng, table, log = random.Random(size + seed), {}, []
+    running = {client: _transaction(rng, table, level, application) for client in range(application.clients)}
     while running:
         client = rng.choice(list(running))
         if statement := next(running[client], None):
             log.append({"session": client} | statement)
         elif len(log) < size:
-            running[client] = _transaction(rng, table, level)
+            running[client] = _transaction(rng, table, level, application)
         else:
             del running[client]
     if not is_valid:
@@ -29,7 +49,7 @@ def records(size, level, *, is_valid=True):
     return [record | {"start": 10 * at + 1, "end": 10 * at + 9} for at, record in enumerate(log)]
 
 
-def _transaction(rng, table, level):
+def _transaction(rng, table, level, application):
     """`table` has a new list `[value]` for each version of a key."""
     yield {"op": "begin"}
     snapshot, writes, read = dict(table), {}, set()
@@ -38,19 +58,20 @@ def _transaction(rng, table, level):
         read.add(key)
         return writes.get(key, snapshot.get(key, [None]))[0]
 
-    for op in rng.choices(list(WEIGHTS), WEIGHTS.values(), k=STEPS):
-        key = rng.randrange(KEYS)
+    for op in rng.choices(list(WEIGHTS), application.weights, k=STEPS):
+        key = rng.randrange(application.keys)
         if op == "scan":
             rows = [[one, value] for one in range(key, key + WIDTH) if (value := get(one)) is not None]
             yield {"op": op, "gte": key, "lt": key + WIDTH, "result": rows}
         elif op == "read":
             yield {"op": op, "key": key, "result": get(key)}
-        elif op == "write":
-            writes[key] = [rng.getrandbits(48)]
-            yield {"op": op, "key": key, "value": writes[key][0]}
         else:
-            writes |= {} if get(key) is None else {key: [None]}
-            yield {"op": op, "key": key}
+            old = get(key)
+            value = rng.randrange(application.values) if op == "write" else None
+            record, takes_effect = application.change(rng, op, key, value, old)
+            if takes_effect and (old, value) != (None, None):
+                writes[key] = [value]
+            yield record
     guarded = {*writes, *(read if level == "serializable" else ())}
     has_conflict = any(table.get(key) is not snapshot.get(key) for key in guarded)
     table |= {} if has_conflict else writes

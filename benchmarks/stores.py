@@ -27,7 +27,8 @@ class Store:
     observers = ("read",)  # an invalid history has a wrong result of one of these
     final_reads = ()
     revision = None
-    timeout_share = None  # instead of `TIMEOUT_SHARE`
+    clients = CLIENTS
+    timeout_share = TIMEOUT_SHARE
 
     def __init__(self, size):
         self.period = max(1, size // WHOLE_READS)
@@ -457,10 +458,10 @@ class Inserts(Store):
         return argument
 
 
-def lines(store, size, *, is_valid):
+def lines(store, size, *, is_valid, seed=1):
     """Simulate a store. In an invalid history, ten results after 80 % of the operations, and the last, are wrong."""
-    rng, events = random.Random(1), []
-    idle, pending, started, wrong_count = list(range(CLIENTS)), {}, 0, 0
+    rng, events = random.Random(seed), []
+    idle, pending, started, wrong_count = list(range(store.clients)), {}, 0, 0
 
     def emit(process, kind, f, key, value, error=None, revision=None):
         events.append(
@@ -486,7 +487,7 @@ def lines(store, size, *, is_valid):
         process = rng.choice(list(pending))
         f, key, value, *outcome = pending[process]
         is_update = f not in store.observers and f != "read"
-        share = (store.timeout_share or TIMEOUT_SHARE) * (1 - LOST_SHARE if outcome else LOST_SHARE)
+        share = store.timeout_share * (1 - LOST_SHARE if outcome else LOST_SHARE)
         times_out = is_update and rng.random() < share
         if not outcome and not times_out:
             pending[process] += perform(
@@ -496,7 +497,7 @@ def lines(store, size, *, is_valid):
         del pending[process]
         if times_out:
             emit(process, "info", f, key, value, "timeout")
-            process += CLIENTS
+            process += store.clients
         elif outcome[0] is REJECTED:
             emit(process, "fail", f, key, value, "mismatch" if f == "cas" else "rejected")
         else:

@@ -36,6 +36,7 @@ ALLOWED_SKIPS = {
         "`.ci/prepare` installs no server for a single test of test_external.py"
     ),
     r"this compiler builds another server": "test_released_digests.py has the same cases without a compiler",
+    r"this checkout lacks the commit": "a shallow clone has no releases to compare with; our workflows fetch them",
     r"systemd removes its scopes itself": "the test is about machines without systemd",
 }
 

@@ -21,6 +21,7 @@ jobs:
       matrix: { part: [1/3, 2/3, 3/3] }
     steps:
       - uses: actions/checkout@v7
+        with: { fetch-depth: 0 }
       - uses: actions/setup-python@v7
         with: { python-version: "3.11" }
       - uses: mamba-org/setup-micromamba@v2

@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
-        with: { persist-credentials: false }
+        with: { persist-credentials: false, fetch-depth: 0 }
       - uses: actions/setup-python@v7
         with: { python-version: "3.11", cache: pip, cache-dependency-path: constraints.txt }
       # Ubuntu 24.04 restricts user namespaces, which the tests of the virtual cluster need.

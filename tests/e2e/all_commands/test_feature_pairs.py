@@ -1,15 +1,13 @@
 """Where two features meet, no faulty server passes, and a correct one passes if the last release passed it."""
 
 import json
-import subprocess
 
 import pytest
 
-from tests import manual
+from tests.support.comparison.versions import RELEASES, MissingCommit, source_of
 from tests.support.matrix.cases import FACTORS, POWER_LOSS, Case, Project, covering_cases
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
-LAST_RELEASE = "1cfa17a6"
 SEED = 1
 
 
@@ -27,22 +25,11 @@ def pytest_generate_tests(metafunc):
     metafunc.parametrize(("case", "seed"), parameters)
 
 
-@pytest.fixture(scope="module")
-def last_release(tmp_path_factory):
-    """Return a function that unpacks the last release, once, and returns its folder."""
-    folder = tmp_path_factory.mktemp("release")
-
-    def unpacked():
-        if not any(folder.iterdir()):
-            archive = subprocess.run(
-                ["git", "archive", LAST_RELEASE], cwd=manual.ROOT, capture_output=True, check=False
-            )
-            if archive.returncode:
-                pytest.skip(f"this checkout lacks the commit {LAST_RELEASE}")
-            subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, check=True)
-        return folder
-
-    return unpacked
+def release(commit):
+    try:
+        return source_of(commit)
+    except MissingCommit as error:
+        pytest.skip(str(error))
 
 
 def is_green_without_a_seed(case, done):
@@ -53,7 +40,7 @@ def is_green_without_a_seed(case, done):
     )
 
 
-def test_a_pair_of_features(case, seed, tmp_path, last_release):
+def test_a_pair_of_features(case, seed, tmp_path):
     done = Project(case, tmp_path / "now").test(seed)
     output = done.stdout + done.stderr
     assert done.returncode in (0, 1, 2, 254), output
@@ -64,7 +51,7 @@ def test_a_pair_of_features(case, seed, tmp_path, last_release):
         assert done.returncode != 0, output
     elif done.returncode != 0:
         assert done.returncode != 1, output
-        earlier = Project(case, tmp_path / "earlier", last_release()).test(seed)
+        earlier = Project(case, tmp_path / "earlier", release(RELEASES[-1])).test(seed)
         assert earlier.returncode != 0, output
 
 
@@ -82,7 +69,7 @@ def test_a_pair_of_features(case, seed, tmp_path, last_release):
     ],
     ids=str,
 )
-def test_the_matrix_shows_a_false_pass_of_0_10_0(case, tmp_path, last_release):
-    done = Project(case, tmp_path / "earlier", last_release()).test(SEED)
+def test_the_matrix_shows_a_false_pass_of_0_10_0(case, tmp_path):
+    done = Project(case, tmp_path / "earlier", release("1cfa17a6")).test(SEED)
     assert done.returncode == 0, done.stdout + done.stderr
     assert case.bug != "none" or is_green_without_a_seed(case, done)

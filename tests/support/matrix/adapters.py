@@ -94,3 +94,9 @@ class DiscoversPrimary(Base):
 
 class HasClientRoles(Base):
     roles, client_roles = ("primary", "standby", "standby"), ("primary",)
+
+
+class NeedsPeer(Registers):
+    """It does not declare that a total outage needs an operator, so its user spares a node."""
+
+    bugs, restart_s = "needs-peer", None

@@ -120,14 +120,19 @@ class Case(NamedTuple):
         return set(itertools.combinations(enumerate(self), 2))
 
 
+def draw_case(rng, bug, command):
+    """Draw the other factors. The case may still be impossible."""
+    values = FACTORS | NEEDS.get(("command", command), {}) | NEEDS.get(("bug", bug), {})
+    values |= {"bug": [bug], "command": [command]}
+    return Case(**{factor: rng.choice(values[factor]) for factor in FACTORS})
+
+
 def covering_cases(seed):
     """Return cases that have all pairs of a large sample between them. Each adds as many new pairs as it can."""
     rng = random.Random(seed)
     candidates = {}
     for bug, command in [*itertools.product(FACTORS["bug"], FACTORS["command"])] * 80:
-        values = FACTORS | NEEDS.get(("command", command), {}) | NEEDS.get(("bug", bug), {})
-        values |= {"bug": [bug], "command": [command]}
-        case = Case(**{factor: rng.choice(values[factor]) for factor in FACTORS})
+        case = draw_case(rng, bug, command)
         if case.is_possible():
             candidates[case] = case.pairs()
     missing = set().union(*candidates.values())
@@ -145,35 +150,39 @@ class Project:
     def __init__(self, case, folder, checkout=None):
         self._case, self._folder = case, folder
         self._environment = os.environ | ({"PYTHONPATH": str(checkout)} if checkout else {})
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         for name in ("store.py", "adapters.py"):
             shutil.copy(HERE / name, folder)
 
     def test(self, seed):
         """Run the command of the case with `--json`, and return the finished process."""
+        return self._run(self.prepare(seed))
+
+    def prepare(self, seed):
+        """Write the adapter and the settings of the case, and return the arguments of its command."""
         case = self._case
         accepted = self._signature_to_accept() if case.accepts else ""
         settings = [f"faults = {json.dumps(case.faults.split('+'))}" if case.faults else "", case.setting]
         if case.command == "run":
-            return self._run(case.bug, settings, "run", "--config", "test.toml", "--seed", seed)
+            return self._write(case.bug, settings, "run", "--config", "test.toml", "--seed", seed)
         if case.command == "nightly":
             settings += ["runs = 1", f"[accept]\n{json.dumps(accepted)} = 'known'" if accepted else ""]
             options = ["--seed", seed, "--jobs", 1, "--budget", case.budget or "30s"]
-            return self._run(case.bug, settings, "nightly", "test.toml", *options)
+            return self._write(case.bug, settings, "nightly", "test.toml", *options)
         options = ["--config", "test.toml", "--seeds", f"{seed}:{seed + 2}", "--jobs", 1, "--fail-fast"]
         options += ["--budget", case.budget] if case.budget else []
         options += ["--accept", accepted] if accepted else []
-        return self._run(case.bug, settings, *case.command.split(), *options)
+        return self._write(case.bug, settings, *case.command.split(), *options)
 
     def _signature_to_accept(self):
         """Return what a user would copy after a sweep that shows only the stale reads."""
         if "stale" not in self._case.bug:
             return "logs: an unrelated panic (Db)"
         options = ["--config", "test.toml", "--as-stated", "--fault", "none", "--seeds", 1, "--jobs", 1]
-        (group,) = json.loads(self._run("stale", [], "sweep", *options).stdout)["groups"]
+        (group,) = json.loads(self._run(self._write("stale", [], "sweep", *options)).stdout)["groups"]
         return group["signature"]
 
-    def _run(self, bugs, settings, *arguments):
+    def _write(self, bugs, settings, *arguments):
         case = self._case
         with (self._folder / "db.py").open("w") as adapter:
             adapter.write("from adapters import *\n")
@@ -190,8 +199,11 @@ class Project:
             *settings,
         ]
         (self._folder / "test.toml").write_text("\n".join(lines) + "\n")
+        return list(map(str, arguments))
+
+    def _run(self, arguments):
         return subprocess.run(
-            [sys.executable, "-c", MAIN, *map(str, arguments), "--json"],
+            [sys.executable, "-c", MAIN, *arguments, "--json"],
             cwd=self._folder,
             env=self._environment,
             capture_output=True,

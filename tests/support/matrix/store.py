@@ -9,6 +9,8 @@ None of its bugs needs luck:
     late-sync   the sync of an update follows its response
     stale       for a moment after an update, every second read of that key returns the previous value
     freeze      after the first few, updates are acknowledged and dropped
+
+The switch `needs-peer` is no bug: a node refuses to restart while no other is up, since it may lack the newest data.
 """
 
 import contextlib
@@ -101,7 +103,16 @@ class Store:
             os.fsync(self.wal)
 
 
+def is_up(node):
+    with socket.socket() as peer:
+        peer.settimeout(0.3)
+        return peer.connect_ex((node, PORT)) == 0
+
+
 def main(bugs, address, primary, *standbys):
+    peers = [node for node in (primary, *standbys) if node != address]
+    if "needs-peer" in bugs and os.access("wal", os.F_OK) and not any(map(is_up, peers)):
+        sys.exit("no other node is up; an operator must choose the node that starts first")
     store = Store(bugs.split("+"), standbys)
     listener = socket.create_server(("", PORT))
     clients = []
