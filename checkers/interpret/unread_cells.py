@@ -34,7 +34,7 @@ from splitbrain.checkers.interpret.statements import outcome_of_commit
 #: A field with more values than this on one kind of operation holds times, IDs or measurements.
 _CATEGORIES_MAX = 8
 #: A value is usual if at least the first share of the operations have it, and rare if at most the second does.
-_USUAL_SHARE, _RARE_SHARE = 0.75, 0.1
+_USUAL_SHARE, _RARE_SHARE = 0.85, 0.1
 
 
 class UnreadField(NamedTuple):
@@ -163,7 +163,8 @@ def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapp
     values = {cell, *peer_cells} - {None}
     if len(values) > _CATEGORIES_MAX:
         return False
-    if peer_cells.count(cell) < len(peer_cells) / 2 and _is_beside_success_code(cell, values):
+    looks_like_failure = suggests_failure(word(cell)) or _is_beside_success_code(cell, values)
+    if looks_like_failure and peer_cells.count(cell) < len(peer_cells) / 2:
         return True
     if _is_label(call, [other for other in calls if id(other) not in suspects], cells):
         return False
@@ -173,9 +174,9 @@ def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapp
     if not peer_cells:
         return False
     usual, count = Counter(peer_cells).most_common(1)[0]
-    if usual is not None and count == 1:
-        return False
-    return usual != cell and count >= _USUAL_SHARE * len(peer_cells)
+    if usual is None:  # few operations have the field at all
+        return 2 * count > len(peer_cells)
+    return usual != cell and count > 1 and count >= _USUAL_SHARE * len(peer_cells)
 
 
 def _is_label(call: Call, others: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:

@@ -122,7 +122,7 @@ class KeyValues(stores.Store):
         if self.values.get(key) != pair[0]:
             return stores.REJECTED
         self.values[key] = pair[1]
-        return pair
+        return Returned("OK") if self.returns == "OK" else pair
 
 
 class Returned(NamedTuple):

@@ -15,7 +15,7 @@ TIME_NAMES = (("start", "end"), ("call", "return"), ("start_ns", "end_ns"), ("st
 OPERATION_NAMES = (
     {},
     {"read": "get", "write": "put"},
-    {"read": "GET", "write": "SET", "delete": "DEL"},
+    {"read": "get", "write": "set", "delete": "del"},
 )
 SQL_NAMES = ({}, {"read": "select"}, {name: name.upper() for name in ("begin", "commit", "insert", "update")})
 #: For each label, the form of its values.
@@ -66,6 +66,8 @@ def write(rng, records, folder):
         parts.append("other names")
         if layout.startswith("events"):  # only whole records are read without these
             options = ["--field", f"process={names['process']}", "--field", f"f={names['f']}"]
+        elif names["process"] == "session" and not has_statements:  # else a worker would count as the client
+            options = ["--field", "process=session"]
     name = f"history.{SUFFIXES.get(layout, 'jsonl')}"
     (folder / name).write_text(layouts.text_of(records, layout, names))
     return [name, *options], ", ".join(parts)
