@@ -444,6 +444,9 @@ class Host(NetHost):
         process, self.process, self.paused = self.process, None, False
         if process is None:
             return
+        # The program may have raised while it waited for its disk. In virtual time it ends before it gets that far.
+        if process.main is not None and process.main.done() and not process.main.cancelled():
+            process.main.exception()
         self.on_end(how)
         self.world.emit(self.name, f"is {how}" if how == "killed" else how)
         self.inbox.clear()

@@ -337,3 +337,22 @@ def test_a_kill_tells_which_files_it_has_harmed():
     assert any(one.startswith("lost what was not synced: ") and "gone is gone" in one for one in said)
     assert any("cut lacks writes" in one for one in said)
     assert not any("kept" in one for one in said)
+
+
+def test_a_program_that_is_killed_while_it_waits_for_its_disk_has_not_raised_yet():
+    async def program():
+        with open("log", "wb") as file:
+            file.write(b"x")
+            file.flush()
+            os.fsync(file.fileno())
+        raise ValueError("after the sync")
+
+    async def test():
+        await asyncio.sleep(0.000_01)
+        host.kill()
+
+    world = World(1, inline_executor=False)
+    host = world.host("n1", program)
+    world.run(test)
+    assert host.exits == ["killed"]
+    assert world.uncaught == []
