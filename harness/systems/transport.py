@@ -7,7 +7,7 @@ by the outcome rule (`harness.systems.base`).
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 
 class NotSent(Exception):
@@ -32,3 +32,10 @@ class Transport(Protocol):
 
     async def close(self) -> None:
         """Close all connections; late responses are discarded."""
+
+
+@runtime_checkable
+class HasKeyPrefix(Protocol):
+    """A transport to nodes that may hold other data than the run's. A client puts `key_prefix` before its keys."""
+
+    key_prefix: str

@@ -1,5 +1,6 @@
 """The transcript in docker/README.md: five nodes behind the load balancer, and the leader killed."""
 
+import json
 import os
 import re
 import shutil
@@ -124,3 +125,30 @@ def test_others_whose_folder_has_the_same_name_do_not_remove_it(environment, tmp
         assert compose(tmp_path, *file, "ps", "-q", "n1").stdout.strip()
     finally:
         compose(tmp_path, *file, "down", "-v")
+
+
+def test_runs_on_running_containers_leave_other_keys_alone(environment, cli, tmp_path):
+    def output_of(*argv):
+        return subprocess.run(
+            argv, cwd=ROOT, env=environment, check=True, capture_output=True, text=True
+        ).stdout
+
+    compose = ("docker-compose", "-f", "docker/compose.yaml")
+    curl = (
+        "curl",
+        "-sf",
+        "--retry",
+        "60",
+        "--retry-delay",
+        "1",
+        "--retry-all-errors",
+        "http://127.0.0.1:8000/v1/keys/k1",
+    )
+    output_of(*compose, "up", "-d")
+    output_of(*curl, "-X", "PUT", "-d", '"mine"')
+    nodes = [f"--node={environment['COMPOSE_PROJECT_NAME']}_n{number}_1" for number in range(1, 6)]
+    for _ in range(2):
+        options = ("--fault", "none", "--time-limit", 1, "--seed", 1)
+        result = cli("run", "--cluster", "compose", *nodes, *options, cwd=tmp_path)
+        assert result.returncode == 0, result
+    assert json.loads(output_of(*curl))["value"] == "mine"

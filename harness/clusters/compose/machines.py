@@ -92,9 +92,7 @@ class ComposeMachines(Machines):
         self._scratch = scratch.make(plan.config.cluster)
         self._changes_begun = self._changes_done = 0  # counts of kills and starts, for `probe_link`
         self._inspected_s: dict[str, float] = {}  # when `exit_status` last asked the engine about each node
-        self._key_prefix = (
-            f"sb{uuid.uuid4().hex[:8]}-"  # for the clients' keys, so that old data cannot interfere
-        )
+        self.key_prefix = f"sb{uuid.uuid4().hex[:8]}-"
 
     @property
     def _deployed_nodes(self) -> Deployed:
@@ -282,9 +280,9 @@ class ComposeMachines(Machines):
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
         if self._clients is not None:
-            return self._clients.command([*argv, self._key_prefix])
+            return self._clients.command([*argv, self.key_prefix])
         hosts = str(self._scratch / HOSTS.name)
-        return ["unshare", "--mount", "sh", "-c", WITH_HOSTS, hosts, *argv, self._key_prefix]
+        return ["unshare", "--mount", "sh", "-c", WITH_HOSTS, hosts, *argv, self.key_prefix]
 
     def addresses(self) -> dict[str, str]:
         return dict(self._deployed_nodes.addresses)

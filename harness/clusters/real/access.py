@@ -109,7 +109,9 @@ class HttpAccess(NodeAccess):
         self._transports: set[HttpTransport] = set()
 
     def transport(self) -> HttpTransport:
-        transport = HttpTransport(self._machines.dial, self._service, self._transports.discard)
+        transport = HttpTransport(
+            self._machines.dial, self._service, self._transports.discard, key_prefix=self._machines.key_prefix
+        )
         self._transports.add(transport)
         return transport
 

@@ -68,7 +68,9 @@ class HttpTransport:
         service: Service,
         on_close: Callable[[HttpTransport], None],
         connect_timeout_s: float = CONNECT_TIMEOUT_S,
+        key_prefix: str = "",
     ) -> None:
+        self.key_prefix = key_prefix
         self._connect_timeout_s = connect_timeout_s
         self._dial = dial
         assert isinstance(service, HttpCodec), "other systems have clients of their own"

@@ -111,9 +111,11 @@ class Machines(ABC):
         shim_kinds: the shims that the plan's faults need.
         fuse: the nodes' FUSE disks, which replace the disk shim where they are available.
         poll_s_min: the shortest pause between two requests for a node's status.
+        key_prefix: goes before the clients' keys, if the nodes may hold data from before the run.
     """
 
     poll_s_min = 0.0
+    key_prefix = ""
     start_s_max = float("inf")  # limits the first wait for the nodes
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:

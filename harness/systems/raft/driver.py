@@ -25,7 +25,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.messages.host import Process, SimHost
 from splitbrain.harness.systems.base import ClientOptions, Driver, Machine, Outcome, Service
 from splitbrain.harness.systems.payloads import Payloads
-from splitbrain.harness.systems.raft import simulated
+from splitbrain.harness.systems.raft import prefixed_keys, simulated
 from splitbrain.harness.systems.raft.contracts import CONTRACTS, KEY_REVISION_CONTRACTS, contract_of
 from splitbrain.harness.systems.raft.random_commands import RandomClient
 from splitbrain.harness.systems.raft.service import RaftService
@@ -33,7 +33,7 @@ from splitbrain.harness.systems.raft.session import as_failure
 from splitbrain.harness.systems.raft.tunables import TUNABLES, options_with
 from splitbrain.harness.systems.raft.watch import InvariantWatch
 from splitbrain.harness.systems.raft.whole import WholeServer
-from splitbrain.harness.systems.transport import Lost, NotSent, Transport
+from splitbrain.harness.systems.transport import HasKeyPrefix, Lost, NotSent, Transport
 from splitbrain.raft import api
 from splitbrain.raft.bugs import BUGS
 
@@ -135,9 +135,11 @@ class RaftClient:
         self._transport = transport
         self._nodes = nodes
         self._home = nodes.index(home)
-        self.client_id = client_id
+        self._key_prefix = transport.key_prefix if isinstance(transport, HasKeyPrefix) else ""
+        # It names the client's session and its leases, which must not be those of an earlier run either.
+        self.client_id = self._key_prefix + client_id
         self._options = options
-        self._session = "" if options.session_ttl_ms else client_id  # "" until a session is opened
+        self._session = "" if options.session_ttl_ms else self.client_id  # "" until a session is opened
         self._seq = 0
         self.logged: list[tuple[str, int]] = []  # session and sequence number of the operation's writes
 
@@ -180,7 +182,12 @@ class RaftClient:
                 # This is `fail` even after a timeout, because the command itself was not sent.
                 return as_failure(open_outcome)
             self._session = open_outcome.value["session"]
+        if self._key_prefix:
+            command = prefixed_keys.added(self._key_prefix, command)
         outcome = await self._send_with_retries(self._session or self.client_id, command)
+        if self._key_prefix and outcome.type == "ok":
+            value = prefixed_keys.removed(self._key_prefix, command, outcome.value)
+            outcome = msgspec.structs.replace(outcome, value=value)
         if outcome.error == "expired" and self._options.session_ttl_ms:
             self._session = ""
         self._in_request = False

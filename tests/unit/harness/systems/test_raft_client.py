@@ -1,15 +1,18 @@
-"""The client of the reference system: in which session it writes."""
+"""The client of the reference system: in which session it writes, and which keys it uses."""
 
 import asyncio
 
 import pytest
 
+from splitbrain.harness.clusters.sim.messages import SimTransport
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import draw
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.systems.base import ClientOptions
 from splitbrain.harness.systems.raft import RaftClient
+from splitbrain.harness.systems.raft.contracts import CONTRACTS
 from splitbrain.raft import api
+from splitbrain.raft.node import Node
 
 
 class Store:
@@ -80,3 +83,25 @@ def test_sessions_that_each_node_ends_by_itself_lose_writes_and_replicated_ones_
     right = sessions(None, seed)
     assert (right.error, right.violations) == (None, ())
     assert any(op.error == "expired" for op in right.ops)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("workload", CONTRACTS)
+def test_with_a_prefix_a_workload_uses_no_other_key_or_session(workload, monkeypatch):
+    requests, nodes = [], {}
+    on_request = Node.on_request
+
+    def record_request(node, request, reply):
+        nodes[node.name] = node
+        requests.append(request)
+        on_request(node, request, reply)
+
+    config = Config(nodes=3, workload=workload, time_limit_s=1.0, rate_hz=60.0, faults=(), recovery_s=0.1)
+    monkeypatch.setattr(SimTransport, "key_prefix", "run/", raising=False)
+    monkeypatch.setattr(Node, "on_request", record_request)
+    result = attempt(draw(config, 1))
+    assert result.violations == ()
+    assert {request.client[:4] for request in requests} == {"run/"}
+    keys = max((node.machine.keys for node in nodes.values()), key=lambda keys: keys.revision)
+    assert keys.revision > 0
+    assert {key[:4] for key in keys.records} <= {"run/"}
