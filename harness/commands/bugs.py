@@ -44,6 +44,7 @@ NEEDS = {
     "Z": "pauses",
     "E": "an even number of nodes (--nodes 4)",
     "M": "membership changes (--fault membership)",
+    "F": "damaged files (--fault truncate)",
 }
 
 

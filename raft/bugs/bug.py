@@ -32,6 +32,7 @@ UNRELIABLE_NETWORK = "D"  # messages are delayed, reordered, duplicated or lost
 PAUSE = "Z"  # a node is frozen, and later resumes
 EVEN_NODE_COUNT = "E"
 MEMBERSHIP_CHANGE = "M"
+DAMAGED_DISK = "F"  # a node's files lose data that was synced
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -218,6 +218,15 @@ class RemovedLeaderKept(Core):
             super()._finish_config_change()
 
 
+class RemovedLeaderNeverCampaigns(Core):
+    """A node stops campaigning as soon as its removal is in its log, where no other node may have it."""
+
+    __slots__ = ()
+
+    def _may_campaign(self) -> bool:
+        return self.name in self.voters or self.name in self.config.outgoing
+
+
 class NonVotingFormerLearner(Core):
     """A node that was ever a non-voter grants no votes."""
 
@@ -360,6 +369,17 @@ MEMBERSHIP = (
         needs=(MEMBERSHIP_CHANGE,),
         reference="etcd-io/raft#77; qdrant/qdrant#10691",
         core=RemovedLeaderKept,
+    ),
+    Bug(
+        name="removed-leader-never-campaigns",
+        summary=(
+            "a leader that removes itself does not campaign again, although the remaining voters need its vote "
+            "and have shorter logs"
+        ),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
+        reference="a bug in splitbrain 0.11.0; Ongaro's Raft thesis, section 4.2.2",
+        core=RemovedLeaderNeverCampaigns,
     ),
     Bug(
         name="learner-cannot-vote",

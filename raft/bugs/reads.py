@@ -128,6 +128,18 @@ class LeaseWithoutStickiness(Core):
         return False
 
 
+class VoteWithinLease(Core):
+    """Stickiness applies only to candidates of a later term than the voter's.
+
+    A voter may learn that term from any reply, just after it has extended the leader's lease.
+    """
+
+    __slots__ = ()
+
+    def _withholds_vote(self, request: RequestVote) -> bool:
+        return request.term > self.term and super()._withholds_vote(request)
+
+
 class LeaseCheckedOnTimer(Core):
     """A leader checks its lease when it sends heartbeats, and relies on the result until the next ones."""
 
@@ -251,6 +263,15 @@ READS = (
         needs=(PARTITION,),
         reference="tikv/tikv#1127; Ongaro's Raft thesis, section 6.4.1",
         core=LeaseWithoutStickiness,
+        options={"lease_reads": True},
+    ),
+    Bug(
+        name="vote-within-lease",
+        summary="a voter that has learned a newer term from a reply votes before the old leader's lease expires",
+        breaks=(STALE_READ,),
+        needs=(UNRELIABLE_NETWORK,),
+        reference="a bug in splitbrain 0.11.0; Ongaro's Raft thesis, section 6.4.1",
+        core=VoteWithinLease,
         options={"lease_reads": True},
     ),
     Bug(

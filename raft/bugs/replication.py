@@ -22,6 +22,7 @@ import msgspec
 
 from splitbrain.raft.bugs.bug import (
     CRASH,
+    DAMAGED_DISK,
     DIVERGING_REPLICAS,
     LOST_WRITE,
     NO_PROGRESS,
@@ -189,6 +190,16 @@ class RejectionIgnored(Core):
     def _on_append_reply(self, reply: AppendReply) -> None:
         if reply.ok:
             super()._on_append_reply(reply)
+
+
+class LostLogEndIgnored(Core):
+    """A leader does not believe that a follower lacks entries that it has acknowledged."""
+
+    __slots__ = ()
+
+    def _on_rejection(self, progress: Progress, reply: AppendReply) -> None:
+        if reply.hint_index >= progress.match_index:
+            super()._on_rejection(progress, reply)
 
 
 class InflightLeak(Core):
@@ -419,5 +430,13 @@ REPLICATION = (
         needs=(PARTITION,),
         reference="cockroachdb/cockroach#63302",
         core=EntryCacheStale,
+    ),
+    Bug(
+        name="lost-log-end-ignored",
+        summary="a follower whose disk has lost the end of its log never catches up under the same leader",
+        breaks=(NO_PROGRESS,),
+        needs=(CRASH, DAMAGED_DISK),
+        reference="a bug in splitbrain 0.11.0",
+        core=LostLogEndIgnored,
     ),
 )

@@ -48,11 +48,13 @@ class Base:
         "_held",
         "_installed",
         "_messages",
+        "_priority_since",
         "_read_id",
         "_reads",
         "_records",
         "_unsaved",
         "_unsaved_hard_state",
+        "caught_up_us",
         "commit_index",
         "config",
         "election_us",
@@ -110,6 +112,10 @@ class Base:
         # When a leader was last heard from; for an election timeout after that, the node votes for no other. A leader's
         # read lease relies on this promise, so with leases a restarted node assumes that it has just heard from one.
         self.heard_us = now_us if options.lease_reads else now_us - options.election_timeout_us_max
+        # When this node last had every entry that its leader had committed; None if not since it started.
+        self.caught_up_us: int | None = None
+        # The log's last term, and when this node first refused a candidate with that log for its lower priority.
+        self._priority_since: tuple[Term, int] | None = None
         # The output of the current turn; see `Ready`.
         self._messages: list[Message] = []
         self._held: list[Message] = []  # to be sent only after the next sync
@@ -217,8 +223,16 @@ class Base:
         """React to a new configuration; a leader updates its table of members."""
 
     def _may_campaign(self) -> bool:
-        """Whether this node is a voter."""
-        return self.name in self.voters or self.name in self.config.outgoing
+        """Whether this node is a voter, or may still be needed as one (thesis 4.2.2).
+
+        A leader that removes itself may be the only node with the entry that says so. No shorter log gets its vote, so
+        it campaigns until it knows that the entry is committed. Its own vote does not count.
+        """
+        if self.config_index > self.commit_index:
+            configs = self._configs[-2:]
+        else:
+            configs = self._configs[-1:]
+        return any(self.name in config.voters or self.name in config.outgoing for _, config in configs)
 
     def _reached(self, role: Leader, value_of: Callable[[Progress], int]) -> int:
         """Return the largest value, such as a match index, that a majority of the voters has reached.
@@ -296,6 +310,9 @@ class Base:
         raise NotImplementedError
 
     def _finish_config_change(self) -> None:
+        raise NotImplementedError
+
+    def _pursue_goal(self, role: Leader, goal: Config) -> None:
         raise NotImplementedError
 
     def _finish_transfer(self, role: Leader) -> None:

@@ -157,12 +157,15 @@ class Core(Membership, Elections, Reads):
         self._send_heartbeats()
 
     def _do_chores(self, role: Leader) -> None:
-        """Do the leader's periodic duties: abort an overdue leadership transfer, and promote learners.
+        """Do the leader's periodic duties: abort an overdue transfer, and note the members that have caught up.
 
         This also runs before the heartbeats for reads, because steady reads postpone the heartbeat timer forever.
         """
         if role.transfer_to is not None and self.now_us >= role.transfer_until_us:
             role.transfer_to = None  # the transfer timed out: accept writes again
+        for progress in role.progress.values():
+            if progress.is_recovering and progress.snapshot is None and not self._lags(progress):
+                progress.is_recovering = False
         if self.options.promotes_learners and self.config.learners:
             self._promote_learners(role)
 
@@ -194,10 +197,23 @@ class Core(Membership, Elections, Reads):
 
     @property
     def is_changing_config(self) -> bool:
-        """Whether a membership change is in progress, as far as this server knows."""
-        # The configuration is joint, or its entry is not committed yet. `_configs` holds pairs (log index,
-        # configuration), so `_configs[-1][0]` is the index of the entry with the active configuration.
-        return bool(self.config.outgoing) or self._configs[-1][0] > self.commit_index
+        """Whether a membership change may be in progress, as far as this server knows.
+
+        Until a leader has committed in its term, a change that is not in its log may still win.
+        """
+        if isinstance(self.role, Leader) and not self._may_change_config():
+            return True
+        if self.config.outgoing or self.config.goal is not None:
+            return True
+        return self.config_index > self.commit_index
+
+    def is_healthy(self, now_us: int) -> bool:
+        """Whether this node leads, or knows a leader and had all its committed entries within an election timeout."""
+        if isinstance(self.role, Leader):
+            return True
+        if self.leader is None or self.caught_up_us is None:
+            return False
+        return now_us - self.caught_up_us <= self.options.election_timeout_us_max
 
     @property
     def uncommitted(self) -> int:

@@ -127,9 +127,14 @@ class Elections(Base):
         self._send(VoteReply(self.name, request.src, self.term, granted))
 
     def _may_grant(self, request: RequestVote) -> bool:
-        """Whether to grant a vote: one per term, first come first served, and only for an up-to-date log."""
+        """Whether to grant a vote: one per term, first come first served, and only for an up-to-date log.
+
+        Stickiness holds in the node's own term too. Any reply may have brought it into that term, just after it has
+        extended the lease of the previous leader.
+        """
         return (
             self.voted_for in (None, request.src)
+            and not self._withholds_vote(request)
             and self._up_to_date(request.last_index, request.last_term)
             # A vote that was already granted is repeated, whatever the priorities.
             and (self.voted_for is not None or not self._is_preferable(request))
@@ -138,15 +143,18 @@ class Elections(Base):
     def _is_preferable(self, request: RequestVote) -> bool:
         """Whether this voter has the same log as the candidate and a higher priority, so that it should lead instead.
 
-        It will soon campaign itself. Its priority is ignored if it cannot be elected or its log is behind, so
-        priorities can delay an election but never prevent one.
+        It will soon campaign itself, but it may not reach a majority. So it gives way two election timeouts after its
+        first refusal, and priorities can delay an election but never prevent one.
         """
-        return (
-            self.options.priority > request.priority
-            and not request.transfer
-            and self._may_campaign()
-            and (request.last_term, request.last_index) == (self.log.last_term, self.log.last_index)
-        )
+        if self.options.priority <= request.priority or request.transfer or not self._may_campaign():
+            return False
+        if (request.last_term, request.last_index) != (self.log.last_term, self.log.last_index):
+            return False
+        # Each leader appends an entry of its term, so another last term means that the previous election has ended.
+        if self._priority_since is None or self._priority_since[0] != self.log.last_term:
+            self._priority_since = (self.log.last_term, self.now_us)
+        _, since_us = self._priority_since
+        return self.now_us - since_us < 2 * self.options.election_timeout_us_max
 
     def _up_to_date(self, last_index: Index, last_term: Term) -> bool:
         """Whether the candidate's log is at least as up to date as ours: later last term, then longer."""
@@ -170,8 +178,9 @@ class Elections(Base):
         """Stop accepting proposals, and have `target` campaign once it has the whole log; False if invalid."""
         if target == self.name or target not in self.voters:
             return False
-        role.transfer_to = target
-        role.transfer_until_us = self.now_us + self.options.election_timeout_us_max
+        if target != role.transfer_to:  # a repeated request must not keep the leader from accepting writes
+            role.transfer_to = target
+            role.transfer_until_us = self.now_us + self.options.election_timeout_us_max
         self._finish_transfer(role)
         return True
 

@@ -5,6 +5,13 @@ elections and commitment need both majorities. Once it is committed, the leader 
 leader that is not part of that one continues, without counting itself, until it is committed, and then steps down. A
 change that affects only learners (members that receive the log but do not vote) takes one entry.
 
+A node that waits to join gives no vote until it has a configuration. If the joint configuration needed its vote, a
+leader that stepped down before reaching it would have no successor. So unless a majority of the new voters has the
+active configuration, a third entry comes first. It adds the new nodes as learners, and records the request as its
+`goal` (thesis 4.2.1). Any leader continues once that majority has the entry, and a later request replaces the goal.
+
+    voters a  ->  voters a, learner b, goal (a, b)  ->  voters a, b, outgoing a  ->  voters a, b
+
 In a joint `Config`, `voters` are the new voters and `outgoing` the old ones. `_configs` lists (log index,
 configuration) pairs, so `_configs[-1][0] > commit_index` means that the active configuration is not committed yet.
 
@@ -14,11 +21,12 @@ second rule fixes a flaw found in single-server changes in 2015, and costs nothi
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from splitbrain.raft.core.progress import Progress
+from splitbrain.raft.core.quorum import majority
 from splitbrain.raft.core.roles import Leader
 from splitbrain.raft.core.snapshots import Snapshots
 from splitbrain.raft.core.types import Config, EntryKind, Index, NodeId
@@ -50,9 +58,30 @@ class Membership(Snapshots):
         refusal = self._refuses_config(new)
         if refusal is not None:
             return refusal
-        if new.voters != self.voters:
-            new = Config(new.voters, self.voters, new.learners, known)  # joint, with the old voters outgoing
-        return self._append_config(new)
+        assert isinstance(self.role, Leader), "any other node refuses"
+        if new.voters == self.voters:
+            return self._append_config(new)
+        if self._can_elect(self.role, new.voters):
+            return self._append_joint(new)
+        waiting = tuple(name for name in new.members if name not in self.voters)
+        return self._append_config(Config(self.voters, (), waiting, known, goal=new))
+
+    def _can_elect(self, role: Leader, voters: Sequence[NodeId]) -> bool:
+        """Whether a majority of these nodes is known to have the active configuration, and so gives votes."""
+        informed = [
+            name for name, progress in role.progress.items() if progress.match_index >= self.config_index
+        ]
+        return sum(name in informed for name in voters) >= majority(len(voters))
+
+    def _pursue_goal(self, role: Leader, goal: Config) -> None:
+        """Continue a change that has waited for its voters, if they are ready."""
+        is_committed = self.config_index <= self.commit_index
+        if is_committed and self._may_change_config() and self._can_elect(role, goal.voters):
+            self._append_joint(goal)
+
+    def _append_joint(self, new: Config) -> Index:
+        """Append the joint configuration, in which the present voters are outgoing."""
+        return self._append_config(Config(new.voters, self.voters, new.learners, new.addresses))
 
     def _refuses_config(self, new: Config) -> str | None:
         """Return the reason why this change may not start now, or None."""
@@ -77,13 +106,13 @@ class Membership(Snapshots):
     def _promote_learners(self, role: Leader) -> None:
         """Promote the learners that have caught up, unless another change is in progress (thesis 4.2.1)."""
         ready = {name for name in self.config.learners if not self._lags(role.progress[name])}
-        if ready:
+        if ready and self.config.goal is None:
             rest = [name for name in self.config.learners if name not in ready]
             self.change_config((*self.voters, *ready), rest, now_us=self.now_us)
 
     def _lags(self, progress: Progress) -> bool:
-        """Whether a learner is far behind, was silent for an election timeout, or has acknowledged nothing."""
-        if not progress.match_index or self.now_us - progress.heard_us > self.options.election_timeout_us_max:
+        """Whether a member is far behind, was silent for an election timeout, or has acknowledged nothing."""
+        if not progress.match_index or self._is_silent(progress):
             return True
         return self.commit_index - progress.match_index > self.options.entries_per_append_max
 
@@ -92,7 +121,7 @@ class Membership(Snapshots):
         if config.addresses:
             members = config.members
             addresses = tuple(item for item in config.addresses if item[0] in members)
-            config = Config(config.voters, config.outgoing, config.learners, addresses)
+            config = msgspec.structs.replace(config, addresses=addresses)
         return self._append_own(EntryKind.CONFIG, msgspec.json.encode(config))
 
     def _config_changed(self) -> None:
@@ -105,7 +134,7 @@ class Membership(Snapshots):
         members = (self.name, *self.peers)
         next_index = self.log.last_index  # a new member is probed from here
         role.progress = {name: previous.get(name) or Progress(next_index, self.now_us) for name in members}
-        if role.transfer_to not in role.progress:
+        if role.transfer_to not in self.voters:
             role.transfer_to = None
 
     def _finish_config_change(self) -> None:

@@ -26,13 +26,14 @@ WINDOW_MIN, WINDOW_MAX = 4, 1024
 
 
 class Progress:
-    """One follower as its leader sees it. `match_index` never falls within a term."""
+    """One follower as its leader sees it. `match_index` falls only when the follower rejects entries up to it."""
 
     __slots__ = (
         "_inflight",
         "_inflight_bytes",
         "_inflight_max",
         "heard_us",
+        "is_recovering",
         "match_index",
         "next_index",
         "probe_sent",
@@ -54,6 +55,8 @@ class Progress:
         self.snapshot: Snapshot | None = None
         self.snapshot_offset = 0  # of the chunk in flight
         self.snapshot_heard = 0  # the bytes that the follower has received, according to its latest reply
+        # From a snapshot transfer until the follower has caught up. The leader keeps the entries that it will need.
+        self.is_recovering = False
         self._inflight: deque[tuple[Index, int]] = deque()  # last index and size of each message
         self._inflight_bytes = 0
         self._inflight_max = WINDOW_MAX
@@ -119,16 +122,17 @@ class Progress:
     def rejected(self, prev_index: Index, try_index: Index) -> bool:
         """Record that the follower lacks `prev_index`, and probe again from `try_index`; return False if that is stale.
 
-        A follower never loses what it has acknowledged, so a rejection at or below `match_index` is stale. So is, while
-        probing, the rejection of any message other than the current probe.
+        The rejection of an earlier message than the latest is stale while probing, or if the follower has acknowledged
+        `prev_index`. Any other is believed, even below `match_index`: a damaged disk loses acknowledged entries. If
+        such a rejection was only late, the next acknowledgement restores `match_index`.
         """
-        if prev_index <= self.match_index:
-            return False
-        if self.probing and prev_index != self.next_index - 1:
+        is_latest = prev_index == self.next_index - 1
+        if not is_latest and (self.probing or prev_index <= self.match_index):
             return False
         if self._inflight:
             self._inflight_max = max(WINDOW_MIN, len(self._inflight) // 2)
-        self.next_index = max(self.match_index, min(prev_index - 1, try_index)) + 1
+        self.next_index = max(1, min(prev_index, try_index + 1))
+        self.match_index = min(self.match_index, self.next_index - 1)
         self.probe_again()
         return True
 

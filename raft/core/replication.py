@@ -111,14 +111,19 @@ class Replication(Base):
             if progress.accepted(reply.index):
                 if reply.index > self.commit_index:
                     self._advance_commit(role)
+                if self.config.goal is not None:
+                    self._pursue_goal(role, self.config.goal)
                 self._finish_transfer(role)
         elif progress.snapshot is None:
-            # A rejection hints at the follower's last entry that may match. Continue where the logs may agree.
-            try_index, _ = self.log.last_not_above(reply.hint_index, reply.hint_term)
-            progress.rejected(reply.index, try_index)
+            self._on_rejection(progress, reply)
         # Send more, unless the commit above has removed this leader from the cluster and made it step down.
         if progress.next_index <= self.log.last_index and reply.src != self.name and self.role is role:
             self._replicate(reply.src, progress)
+
+    def _on_rejection(self, progress: Progress, reply: AppendReply) -> None:
+        """Continue where the logs may agree. A rejection hints at the follower's last entry that may match."""
+        try_index, _ = self.log.last_not_above(reply.hint_index, reply.hint_term)
+        progress.rejected(reply.index, try_index)
 
     def _hear_read_seq(self, role: Leader, progress: Progress, read_seq: int) -> None:
         """Record that a member has confirmed a read round, and have the pending reads checked again."""
@@ -151,6 +156,10 @@ class Replication(Base):
         role.progress[self.name].heard_us = self.now_us
         return self.now_us - self._reached(role, _heard_us) > self.options.election_timeout_us_max
 
+    def _is_silent(self, progress: Progress) -> bool:
+        """Whether a member has not answered for an election timeout."""
+        return self.now_us - progress.heard_us > self.options.election_timeout_us_max
+
     # -- follower ----------------------------------------------------------------------------------
 
     def _on_append_entries(self, append: AppendEntries) -> None:
@@ -162,6 +171,8 @@ class Replication(Base):
             if append.entries:
                 self._accept(append.prev_index, append.entries)
             self._follow_commit(append)
+            if self.commit_index >= append.commit_index:
+                self.caught_up_us = self.now_us
             self._reply(append, ok=True, index=self._acked_index(append))
         else:
             self._reply(append, ok=False, index=append.prev_index)

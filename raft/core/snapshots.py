@@ -12,6 +12,9 @@ A reply that reports progress triggers the next chunk at once. One that reports 
 offset for the next heartbeat. If it triggered a chunk too, duplicated and reordered messages would multiply the streams
 of chunks. In the leader's `Progress` for a follower, `snapshot_offset` is the start of the chunk that was last sent,
 and `snapshot_heard` is the number of bytes that the follower has last reported.
+
+A large snapshot takes longer to send than the leader takes to compact again. The follower would then need the next
+snapshot, and so on forever. So the leader keeps the entries that follow the snapshot until the follower has caught up.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ class Snapshots(Replication):
         if term is None or index <= (self.snapshot.index if self.snapshot is not None else 0):
             return  # it covers nothing new, for example after a snapshot from the leader
         self._save_snapshot(Snapshot(index, term, self._config_at(index), data))
-        self.log.compact(self._first_kept(index) - 1)
+        self.log.compact(self._first_needed(self._first_kept(index), len(data)) - 1)
         self._drop_old_configs(index)
 
     def _first_kept(self, index: Index) -> Index:
@@ -52,6 +55,22 @@ class Snapshots(Replication):
             first -= 1
         return first
 
+    def _first_needed(self, first_kept: Index, snapshot_bytes: int) -> Index:
+        """Lower the first index that stays in memory, so that recovering followers can continue with entries.
+
+        Such a follower may have died, so its entries may exceed the snapshot's size by at most `snapshot_log_bytes`.
+        """
+        first = first_kept
+        if not isinstance(self.role, Leader):
+            return first
+        for progress in self.role.progress.values():
+            reached = progress.match_index if progress.snapshot is None else progress.snapshot.index
+            if progress.is_recovering and self.log.offset <= reached < first - 1:
+                size = sum(len(entry.data) for entry in self.log.slice(reached + 1, first_kept - 1))
+                if size <= snapshot_bytes + self.options.snapshot_log_bytes:
+                    first = reached + 1
+        return first
+
     def _drop_old_configs(self, index: Index) -> None:
         """Forget the configurations that precede the one that is active at `index`."""
         while len(self._configs) > 1 and self._configs[1][0] <= index:
@@ -60,10 +79,17 @@ class Snapshots(Replication):
     # -- leader ------------------------------------------------------------------------------------
 
     def _send_snapshot(self, peer: NodeId, progress: Progress) -> None:
-        """Send the next chunk. A transfer continues with its snapshot even if the leader has taken a newer one."""
-        if progress.snapshot is None:
+        """Send the next chunk. A transfer continues with its snapshot even if the leader has taken a newer one.
+
+        The exception is a follower that was down: no entries were kept for it, so the older snapshot is of no use.
+        """
+        if progress.snapshot is None or (
+            progress.snapshot.index < self.log.offset and not progress.is_recovering
+        ):
             progress.snapshot = self.snapshot
             progress.snapshot_offset = progress.snapshot_heard = 0
+        if not self._is_silent(progress):
+            progress.is_recovering = True
         snapshot = progress.snapshot
         assert snapshot is not None, "what is not in the log is in a snapshot"
         assert isinstance(self.role, Leader)

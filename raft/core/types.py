@@ -40,12 +40,14 @@ class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     While `outgoing` is not empty, the configuration is joint: elections and commitment need a majority of `voters` and
     one of `outgoing`. Learners receive the log, but count towards no majority. `addresses` is opaque to the core.
+    `goal` is a requested membership that waits until its voters have the log (`raft.core.membership`).
     """
 
     voters: tuple[NodeId, ...] = ()
     outgoing: tuple[NodeId, ...] = ()
     learners: tuple[NodeId, ...] = ()
     addresses: tuple[tuple[NodeId, str], ...] = ()
+    goal: Config | None = None
 
     @property
     def members(self) -> tuple[NodeId, ...]:

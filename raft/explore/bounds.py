@@ -22,7 +22,7 @@ class Bounds:
     changes: tuple[str, ...] = ()  # sets of voters to propose in turn; "ab" means the nodes a and b
     kept_per_link: int = 1  # messages in flight on each link in each direction
     pre_vote: bool = False
-    heartbeats: int = 0  # without them, a leader sends only when it has something new
+    heartbeats: int = 0  # without them, no leader renews its lease and no candidate repeats a request
     logs: tuple[tuple[int, ...], ...] = ()  # for each node, the terms of its initial entries
     passes: int = 0  # how often time advances; with 0, clocks and leases are not modelled
     slow_ticks: int = 1  # how far the slowest clock advances while the others advance by two ticks
@@ -36,6 +36,8 @@ _ELECTIONS_ONLY = Bounds(writes=0, crashes=0)
 _WRITE_AND_READ = Bounds(writes=1, crashes=0, reads=1)
 _ONE_WRITE = Bounds(writes=1, crashes=0)
 LEASE = Bounds(writes=0, crashes=0, reads=1, passes=3)
+# A lease that is renewed while an election is in progress. A third pass would multiply the states.
+LEASE_RENEWAL = replace(LEASE, heartbeats=1, passes=2)
 
 # Each bug violates a property within its bounds. The core's other bugs need more states than a search can visit, or
 # features that the model omits: snapshots, transfers, full windows. If three nodes and two terms expose a bug late or
@@ -67,6 +69,7 @@ BUG_BOUNDS: Mapping[str, Bounds] = MappingProxyType(
         "prevote-counted-as-vote": replace(_ELECTIONS_ONLY, pre_vote=True, term_max=1),
         "config-not-rolled-back": replace(_ELECTIONS_ONLY, changes=("a",)),
         "lease-too-long": LEASE,
+        "vote-within-lease": LEASE_RENEWAL,
         "joint-one-majority": replace(_ELECTIONS_ONLY, changes=("a",)),
         "vote-cleared-by-prevote": replace(_ELECTIONS_ONLY, pre_vote=True),
         "refusal-counted-as-vote": _ELECTIONS_ONLY,

@@ -168,6 +168,8 @@ class Automaton:
                 core.now_us = self.now_us
             case "heartbeat":
                 core._send_heartbeats()  # noqa: SLF001
+            case "repeat":
+                core._request_votes()  # noqa: SLF001
             case ("write", data):
                 core.propose(data, self.now_us)
             case ("read", required):

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, permutations
 from typing import Any, NamedTuple, TypeAlias
 
@@ -98,7 +98,11 @@ class Search:
         # `assemble` builds the node class that has the named deliberate defects.
         core_class = assemble([bug] if bug else []).core_class
         # `bounds.passes` is how often time may advance. If it is 0, the model has no clocks.
-        self.clocks = ClockedAutomaton(core_class, self.names, OPTIONS) if bounds.passes else None
+        self.clocks = (
+            ClockedAutomaton(core_class, self.names, replace(OPTIONS, pre_vote=bounds.pre_vote))
+            if bounds.passes
+            else None
+        )
         self.automaton = self.clocks or Automaton(core_class, self.names, options)
         self.worlds = Table()
         self.properties = Properties(self.automaton.nodes, self.worlds)
@@ -229,6 +233,9 @@ class Search:
                 yield ("change", voters), world._replace(changes=world.changes + 1)
         elif node.term < bounds.term_max and self.automaton.may_campaign(node):
             yield "campaign", world
+        # A candidate's heartbeat repeats its requests. They are the same messages each time, so they need no bound.
+        if bounds.heartbeats and node.role in ("candidate", "pre-candidate"):
+            yield "repeat", world
         # A node in term 0 has no state to lose.
         if world.crashes < bounds.crashes and node.term:
             yield "crash", world._replace(crashes=world.crashes + 1)
@@ -341,6 +348,8 @@ class Search:
                 text = f"{name} campaigns"
             case "heartbeat":
                 text = f"{name} sends heartbeats"
+            case "repeat":
+                text = f"{name} repeats its requests for votes"
             case "pass":
                 text = (
                     f"time passes, {self.bounds.slow_ticks} ticks for {name} and {FAST_TICKS} for the others"

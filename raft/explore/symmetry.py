@@ -124,4 +124,5 @@ def _rename_data(data: bytes, names: dict[str, str]) -> bytes:
 def _rename_config(config: Config, names: dict[str, str]) -> Config:
     parts = (config.voters, config.outgoing, config.learners)
     voters, outgoing, learners = (tuple(sorted(names[name] for name in part)) for part in parts)
-    return Config(voters, outgoing, learners)
+    goal = None if config.goal is None else _rename_config(config.goal, names)
+    return Config(voters, outgoing, learners, goal=goal)

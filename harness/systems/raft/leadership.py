@@ -6,8 +6,9 @@ Theory of operation
 
     - A leader steps down within its term only if no majority has responded for an election timeout, or if it is no
       longer a voter.
-    - Only a voter requests votes. A follower does so only after an election timeout without a message from a leader,
-      or when the leader of its term has asked it to take over.
+    - Only a voter requests votes, or a node whose removal may not be committed (Raft thesis, section 4.2.2).
+    - A follower requests votes only after an election timeout without a message from a leader, or when the leader of
+      its term has asked it to take over.
 
     A node's `core` is its Raft state. A core's `heard_us` is when it last got a message from a leader, and a leader's
     `progress[name].heard_us` is when that follower last responded. `role.transfer` marks a candidate that acts on a
@@ -63,7 +64,7 @@ class Leadership:
 def _check_candidacy(core: Core, role: Candidate, previous_role: Role | None) -> InvariantViolation | None:
     if isinstance(previous_role, Candidate):  # it continues an election that was already checked
         return None
-    if not _is_voter(core):
+    if not _is_voter(core) and not _may_still_be_voter(core):
         return InvariantViolation("Elections", f"{core.name} requests votes, but is not a voter")
     silent_us = core.now_us - core.heard_us
     if role.transfer or silent_us >= core.options.election_timeout_us_min:
@@ -111,6 +112,14 @@ def _check_step_down(core: Core, previous_role: Leader) -> InvariantViolation | 
 
 def _is_voter(core: Core) -> bool:
     return core.name in (*core.config.voters, *core.config.outgoing)
+
+
+def _may_still_be_voter(core: Core) -> bool:
+    """Whether an uncommitted entry has removed this node from the voters."""
+    if core.config_index <= core.commit_index:
+        return False
+    previous = Core._config_at(core, core.config_index - 1)  # noqa: SLF001 - bypass a seeded bug's override
+    return core.name in (*previous.voters, *previous.outgoing)
 
 
 def _has_majority(names: Sequence[str], voters: Sequence[str]) -> bool:

@@ -9,7 +9,7 @@ from splitbrain.raft.bugs import BUGS
 from splitbrain.raft.core import AppendEntries, Core
 from splitbrain.raft.explore import BUG_BOUNDS, DEFAULT, Bounds, explore
 from splitbrain.raft.explore.__main__ import main
-from splitbrain.raft.explore.bounds import LEASE
+from splitbrain.raft.explore.bounds import LEASE, LEASE_RENEWAL
 from splitbrain.raft.explore.search import Search
 from splitbrain.raft.explore.symmetry import Renaming
 
@@ -85,6 +85,7 @@ SLOW = {
     "read-quorum-short": ("Linearizable reads", 12),
     "read-round-reused": ("Linearizable reads", 14),
     "lease-too-long": ("Linearizable reads", 14),
+    "vote-within-lease": ("Linearizable reads", 19),
 }
 
 
@@ -108,8 +109,9 @@ def test_every_bug_that_has_bounds_is_one_of_the_core_and_is_found():
 
 
 @pytest.mark.long
-def test_leases_hold_while_clocks_differ_as_stated():
-    report = explore(LEASE)
+@pytest.mark.parametrize("bounds", [LEASE, LEASE_RENEWAL])
+def test_leases_hold_while_clocks_differ_as_stated(bounds):
+    report = explore(bounds)
     assert (report.complete, report.violation) == (True, None)
     assert report.sights["two leaders of different terms"] > 10_000
 

@@ -118,18 +118,22 @@ def test_a_joint_election_needs_both_majorities():
 def test_a_joint_commit_needs_both_majorities_and_then_the_new_one_alone():
     core = leader()
     assert core.change_config(["a", "d", "e"], now_us=core.now_us) == 2
+    assert core.config == Config(("a", "b", "c"), (), ("d", "e"), goal=Config(("a", "d", "e")))
     settle(core)
     ok(core, "d", 2)
-    ok(core, "e", 2)
-    assert core.commit_index == 1
     ok(core, "b", 2)
-    assert core.commit_index == 2
-    assert core.config == Config(("a", "d", "e"))
-    assert core.log.last_index == 3
-    ok(core, "b", 3)
-    assert core.commit_index == 2
+    assert core.config == Config(("a", "d", "e"), ("a", "b", "c"))
     ok(core, "d", 3)
+    ok(core, "e", 3)
+    assert core.commit_index == 2
+    ok(core, "b", 3)
     assert core.commit_index == 3
+    assert core.config == Config(("a", "d", "e"))
+    assert core.log.last_index == 4
+    ok(core, "b", 4)
+    assert core.commit_index == 3
+    ok(core, "d", 4)
+    assert core.commit_index == 4
 
 
 def test_a_removed_leader_does_not_count_itself_and_steps_down_when_it_is_committed():
@@ -254,11 +258,11 @@ def test_what_is_committed_before_a_change_does_not_finish_it():
     core = leader()
     core.propose(b"x", core.now_us)
     assert not core.is_changing_config
-    assert core.change_config(["a", "d"], now_us=core.now_us) == 3
+    assert core.change_config(["a", "c"], now_us=core.now_us) == 3
     settle(core)
     ok(core, "b", 2)
     assert core.commit_index == 1  # from the moment it is in the log, the new voters count too
-    ok(core, "d", 2)
+    ok(core, "c", 2)
     assert core.commit_index == 2
     assert core.is_changing_config
     assert core.config_index == 3

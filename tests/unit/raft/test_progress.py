@@ -33,20 +33,21 @@ def test_an_old_success_changes_nothing():
     assert (progress.match_index, progress.next_index) == (7, 8)
 
 
-def test_a_rejection_goes_back_to_the_hint_but_not_below_the_match():
+def test_a_rejection_goes_back_to_the_hint_even_below_the_match():
     progress = Progress(9)
     assert progress.rejected(8, 3)
     assert (progress.next_index, progress.probing) == (4, True)
     progress.accepted(6)
     progress.sent(20, 10)
     assert progress.rejected(20, 2)
-    assert progress.next_index == 7
+    assert progress.next_index == 3
+    assert progress.match_index == 2
 
 
-def test_a_rejection_of_what_was_acknowledged_is_an_old_one():
+def test_a_rejection_of_an_earlier_message_that_was_acknowledged_is_an_old_one():
     progress = Progress(9)
     progress.accepted(8)
-    assert not progress.rejected(8, 3)
+    assert not progress.rejected(7, 3)
     assert (progress.match_index, progress.next_index, progress.probing) == (8, 9, False)
 
 
