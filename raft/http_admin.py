@@ -74,9 +74,9 @@ class Admin:
     # -- inspection --------------------------------------------------------------------------------
 
     def on_health(self, _call: Call) -> Answer:
-        """Return 200 if a leader is known, so that some server can serve requests."""
-        leader = self._server.node.core.leader
-        return as_json(200 if leader else 503, {"healthy": leader is not None})
+        """Return 200 if this server leads, or keeps up with a leader."""
+        is_healthy = self._server.node.core.is_healthy(self._server.now_us())
+        return as_json(200 if is_healthy else 503, {"healthy": is_healthy})
 
     def on_leader(self, _call: Call) -> Answer:
         """Return 200 only on the leader; for the probes of a load balancer."""
@@ -218,7 +218,7 @@ class Admin:
             addresses.append((requested.add, requested.address))
         addressed = {name for name, _ in addresses}
         unknown = sorted(
-            name for name in {*voters, *learners} - addressed if self._server.member(name) is None
+            name for name in {*voters, *learners} - addressed if not self._server.has_address(name)
         )
         if unknown:
             return (

@@ -6,6 +6,9 @@ Theory of operation
     clusters do not mix. All messages for a peer from one batch of the node's work go in one frame and one system
     call. Messages are pipelined; the protocol core limits how many are unacknowledged.
 
+    A server may have missed the entry with a peer's address, and must still answer that peer to get it. So the `Hello`
+    also gives the sender's own address. If several addresses of a peer are known, they are dialled in turn.
+
     With TLS both sides present a certificate (`raft.security`). The sender of each message must be the member that the
     `Hello` and the certificate name.
 
@@ -23,7 +26,7 @@ import logging
 import random
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import cast
 
 import msgspec
@@ -32,7 +35,7 @@ from splitbrain.raft import logs
 from splitbrain.raft.core import Message
 from splitbrain.raft.framing import BadFrame, Unframer, frame
 from splitbrain.raft.security import wrong_identity
-from splitbrain.raft.settings import Address
+from splitbrain.raft.settings import Address, Member, SettingsError, parse_member
 
 _FRAME_BYTES_MAX = 64 << 20
 _HELLO_BYTES_MAX = 64 << 10
@@ -56,6 +59,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     cluster: str
     name: str
     version: int = _VERSION
+    address: str = ""  # the sender's, as in a `--member` flag; servers up to 0.11.0 omit and ignore it
 
 
 _decode_hello = msgspec.msgpack.Decoder(Hello).decode
@@ -74,7 +78,8 @@ class Peer(asyncio.Protocol):
         identified: bool = False,
     ) -> None:
         self.name = name
-        self.address = address
+        self.address = address  # the one in use, or the next to try
+        self.addresses: Sequence[Address] = (address,)  # all that are known, the likeliest first
         self.sent = self.dropped = 0
         self._last_tls_error = ""
         self._verifies_identity = identified  # whether its certificate must name it
@@ -126,7 +131,7 @@ class Peer(asyncio.Protocol):
                     )
                 if self._identity_error is not None:
                     raise ssl.SSLCertVerificationError(self._identity_error)
-            except (OSError, TimeoutError) as error:
+            except (OSError, TimeoutError, ValueError) as error:  # ValueError: a malformed host name
                 self._log_tls_error(error)
             else:
                 began_s = self._loop.time()
@@ -139,11 +144,16 @@ class Peer(asyncio.Protocol):
                     wait_s, self._last_tls_error = _REDIAL_S_MIN, ""
                     continue
             # The attempt failed or was rejected: back off, unless `dial_now` ends the wait.
+            self._choose_next_address()
             self._peer_is_up.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s * (0.5 + random.random() / 2)):
                     await self._peer_is_up.wait()
             wait_s = min(2 * wait_s, _REDIAL_S_MAX)
+
+    def _choose_next_address(self) -> None:
+        position = self.addresses.index(self.address) + 1 if self.address in self.addresses else 0
+        self.address = self.addresses[position % len(self.addresses)]
 
     def _log_tls_error(self, error: Exception) -> None:
         """Log each new TLS error once. Other connection errors are routine."""
@@ -243,6 +253,10 @@ class InboundConnections:
         if len(self._by_peer_name) > self._max:
             next(iter(self._by_peer_name.values())).disconnect()
 
+    def announced(self) -> list[Member]:
+        """Return the connected peers that have given their addresses."""
+        return [inbound.member for inbound in self._by_peer_name.values() if inbound.member is not None]
+
     def limit_unfinished(self) -> None:
         """Close the oldest connections with a large unfinished frame until the rest fit `_UNFINISHED_BYTES_MAX`."""
         large = [
@@ -280,6 +294,7 @@ class Inbound(asyncio.Protocol):
         self._deliver = deliver
         self._verifies_identity = identified  # whether the peer's certificate must name it
         self._name: str | None = None  # the peer's name, after its `Hello`
+        self.member: Member | None = None  # the peer's addresses, if its `Hello` gives them
         self._unframer = Unframer(_FRAME_BYTES_MAX, first_bytes_max=_HELLO_BYTES_MAX)
         self._transport: asyncio.BaseTransport
 
@@ -311,7 +326,7 @@ class Inbound(asyncio.Protocol):
                     self._deliver(self._validated(_decode_messages(body)))
                 else:
                     self._check_hello(_decode_hello(body))
-        except (BadFrame, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        except (BadFrame, SettingsError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             logs.event("peer's connection ended", level=logging.WARNING, reason=str(error))
             self._transport.close()
         if self.unfinished_bytes > _HELLO_BYTES_MAX:
@@ -324,6 +339,8 @@ class Inbound(asyncio.Protocol):
             identity_error = wrong_identity(self._transport.get_extra_info("peercert"), hello.name)
             if identity_error is not None:
                 raise BadFrame(identity_error)
+        if hello.address:
+            self.member = parse_member(f"{hello.name}={hello.address}")
         self._connections.on_hello(self, hello.name)
         self._name = hello.name
         self._on_hello(hello.name)

@@ -119,7 +119,7 @@ class Server:
         self.peers: dict[str, Peer] = {}
         self.inbound_connections = InboundConnections()
         self.digests = Digests()
-        self._members: dict[str, Member] = {}
+        self._addresses: dict[str, list[Member]] = {}  # of each server, the likeliest first
         self.storage: FileStorage
         self.node: Node
         self._random = random.Random()
@@ -192,21 +192,41 @@ class Server:
             raise self._failure
 
     def member(self, name: str | None) -> Member | None:
-        """Return a member's addresses, from the settings or else from the cluster's configuration."""
-        return self._members.get(name or "")
+        """Return a server's addresses: those that this one is connected to, or else the likeliest."""
+        known = self._addresses.get(name or "", [])
+        peer = self.peers.get(name or "")
+        if peer is not None and peer.connected:
+            known = [member for member in known if member.peers == peer.address] or known
+        return known[0] if known else None
+
+    def has_address(self, name: str) -> bool:
+        """Whether the settings or the cluster's configuration give a server's address."""
+        return name in dict(self.node.core.config.addresses) or self.settings.member(name) is not None
 
     def _update_peers(self, addresses: Sequence[tuple[str, str]]) -> None:
-        """Connect to new members of the settings and the configuration, and disconnect from peers in neither."""
-        configured = {name: parse_member(f"{name}={address}") for name, address in addresses}
-        self._members = {**configured, **{member.name: member for member in self.settings.members}}
-        for name in [name for name in self.peers if name not in self._members]:
-            self.peers.pop(name).task.cancel()
-        hello = Hello(self.settings.cluster, self.settings.name)
-        for name, member in self._members.items():
-            if name != self.settings.name and name not in self.peers:
+        """Keep a connection to each server whose address is known.
+
+        The likeliest address is that of the cluster's configuration. Next comes that of the settings, and then the one
+        that the server itself has announced.
+        """
+        configured = [parse_member(f"{name}={address}") for name, address in addresses]
+        self._addresses = {}
+        for member in dict.fromkeys(
+            [*configured, *self.settings.members, *self.inbound_connections.announced()]
+        ):
+            self._addresses.setdefault(member.name, []).append(member)
+        for name, peer in list(self.peers.items()):
+            if name not in self._addresses or self._addresses[name][0].peers != peer.addresses[0]:
+                self.peers.pop(name).task.cancel()
+        hello = Hello(self.settings.cluster, self.settings.name, address=self.settings.me.address)
+        for name, known in self._addresses.items():
+            if name == self.settings.name:
+                continue
+            if name not in self.peers:
                 self.peers[name] = Peer(
-                    hello, name, member.peers, self.tls.dial_peers, identified=self._verifies_identity
+                    hello, name, known[0].peers, self.tls.dial_peers, identified=self._verifies_identity
                 )
+            self.peers[name].addresses = list(dict.fromkeys(member.peers for member in known))
 
     def _disconnect_peers(self) -> None:
         for peer in self.peers.values():
@@ -328,7 +348,9 @@ class Server:
         )
 
     def _on_peer_hello(self, name: str) -> None:
-        """Redial a peer at once, because its incoming connection shows that it is up."""
+        """Learn a peer's address, and redial it at once, because its incoming connection shows that it is up."""
+        if not self.node.stopped:
+            self._update_peers(self.node.core.config.addresses)
         peer = self.peers.get(name)
         if peer is not None:
             peer.dial_now()

@@ -45,6 +45,11 @@ class Member:
     peers: Address
     clients: Address
 
+    @property
+    def address(self) -> str:
+        """Both addresses, in the form that `parse_member` takes after the name."""
+        return f"{self.peers.host}:{self.peers.port},{self.clients.host}:{self.clients.port}"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:

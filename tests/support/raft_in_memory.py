@@ -137,7 +137,7 @@ class MemoryServer(Server):
     def _update_peers(self, addresses: Any) -> None:
         """Dial no peer, whatever address a request adds."""
         del addresses
-        self._members = {self.settings.name: self.settings.me}
+        self._addresses = {self.settings.name: [self.settings.me]}
 
     async def exchange(self, data: bytes) -> bytes:
         """Send bytes on a new connection, and return what the server writes without waiting for a timer."""

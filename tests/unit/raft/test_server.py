@@ -144,8 +144,7 @@ def test_a_member_joins_a_running_cluster(tmp_path):
 def test_a_member_that_no_setting_names_joins_by_its_address(tmp_path):
     with running(tmp_path, 3, *CALM) as cluster:
         at_leader(cluster, "PUT", "/v1/keys/x", 1)
-        address = ",".join(f"127.0.0.1:{port}" for port in free_ports(2))
-        cluster.clients["n4"] = int(address.rpartition(":")[2])
+        address = new_address(cluster, "n4")
         cluster.start("n4", "--join", "--member", f"n4={address}")
         refused = at_leader(cluster, "POST", "/members", {"add": "n4"}, status=400)
         assert refused.body["error"].startswith("the address of n4 is unknown")
@@ -172,6 +171,62 @@ def test_a_member_that_no_setting_names_joins_by_its_address(tmp_path):
         at_leader(cluster, "POST", "/members", {"remove": "n4"}, status=202)
         wait_until(lambda: "n4" not in roles(cluster.call("n1", "GET", "/members")))
         at_leader(cluster, "POST", "/members", {"add": "n4"}, status=400)  # its address has gone with it
+
+
+def new_address(cluster, name):
+    """Choose new ports for a server, and return them as its address."""
+    ports = free_ports(2)
+    cluster.clients[name] = ports[1]
+    return ",".join(f"127.0.0.1:{port}" for port in ports)
+
+
+def wait_until_it_follows(cluster, name):
+    """Wait until a server has applied a new write."""
+    revision = at_leader(cluster, "PUT", "/v1/keys/x", 1).body["revision"]
+    wait_until(lambda: cluster.call(name, "GET", "/status").body["revision"] >= revision)
+
+
+@pytest.mark.integration
+def test_a_follower_answers_a_leader_that_was_added_while_it_was_down(tmp_path):
+    alone = {"voters": ["n1"], "outgoing": [], "learners": ["n2"], "is_changing": False}
+    with running(tmp_path, 2) as cluster:
+        at_leader(cluster, "POST", "/members", {"voters": ["n1"], "learners": ["n2"]}, status=202)
+        wait_until(lambda: cluster.call("n1", "GET", "/status").body["config"] == alone)
+        cluster.kill("n2")
+        address = new_address(cluster, "n3")
+        cluster.start("n3", "--join", "--member", f"n3={address}")
+        at_leader(cluster, "POST", "/members", {"add": "n3", "address": address}, status=202)
+        at_leader(cluster, "POST", "/members", {"voters": ["n3"], "learners": ["n2"]}, status=202)
+        wait_until(lambda: cluster.call("n3", "GET", "/leader").status == 200)
+        cluster.kill("n1")
+        cluster.start("n2")
+        wait_until_it_follows(cluster, "n2")
+
+
+@pytest.mark.integration
+def test_a_member_that_returns_with_another_address_than_in_the_flags_is_reached_there(tmp_path):
+    with running(tmp_path, 2) as cluster:
+        at_leader(cluster, "POST", "/members", {"remove": "n2"}, status=202)
+        wait_until(lambda: "n2" not in roles(cluster.call("n1", "GET", "/members")))
+        cluster.kill("n2")
+        (tmp_path / "n2").rename(tmp_path / "old")
+        address = new_address(cluster, "n2")
+        cluster.members[1] = f"n2={address}"
+        cluster.start("n2", "--join")
+        at_leader(cluster, "POST", "/members", {"add": "n2", "address": address}, status=202)
+        wait_until_it_follows(cluster, "n2")
+        shown = cluster.call("n1", "GET", "/members").body["members"][1]
+        assert f"{shown['peers']},{shown['clients']}" == address
+
+
+@pytest.mark.integration
+def test_a_member_that_restarts_at_another_address_is_reached_there(tmp_path):
+    with running(tmp_path, 2) as cluster:
+        cluster.kill("n2")
+        cluster.members[1] = f"n2={new_address(cluster, 'n2')}"
+        cluster.start("n2")
+        wait_until_it_follows(cluster, "n2")
+        wait_until(lambda: cluster.call("n2", "GET", "/health").status == 200)
 
 
 def roles(reply):
@@ -383,6 +438,14 @@ def guest(guests, name=None):
     if name is not None:
         inbound.data_received(frame(msgspec.msgpack.encode(Hello("raft", name))))
     return inbound, transport
+
+
+def test_a_peer_that_announces_a_malformed_address_is_disconnected():
+    guests = InboundConnections()
+    inbound, transport = guest(guests)
+    inbound.data_received(frame(msgspec.msgpack.encode(Hello("raft", "n2", address="nowhere"))))
+    assert transport.closed
+    assert guests.announced() == []
 
 
 def test_a_server_that_takes_this_one_for_another_is_told_in_the_log_and_not_listened_to(caplog):
