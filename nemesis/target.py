@@ -190,6 +190,7 @@ class Members:
         outgoing: the old voters, during a change by joint consensus.
         is_settled: whether no change is in progress.
         leader: for a `MemberRequestTarget`, the node whose view this is.
+        term: that of the leader whose view this is; 0 if it is unknown.
     """
 
     voters: tuple[str, ...]
@@ -197,6 +198,7 @@ class Members:
     outgoing: tuple[str, ...] = ()
     is_settled: bool = True
     leader: str = ""
+    term: int = 0
 
 
 MemberAction = Literal["add", "remove", "transfer"]

@@ -59,6 +59,7 @@ class MembershipDriver:
         self._wipe_and_restart = wipe_and_restart
         self._leader = leader
         self._wanted = self._nodes
+        self._newest_term = 0  # of all views
         self._is_hasty = False
         self._shrinks_further = False  # alternates between the two variants of `_change_again`
         self._to_wipe: set[str] = set()
@@ -132,11 +133,15 @@ class MembershipDriver:
             return None
         if view is None:
             self._last_problem = "nobody leads"
-        elif not view.is_settled:
+            return None
+        if view.term < self._newest_term:  # it cannot know of a change that a later leader has begun
+            self._last_problem = "only a deposed leader responds"
+            return None
+        self._newest_term = view.term
+        if not view.is_settled:
             self._last_problem = "a membership change did not complete"
-            view = None
-        else:
-            self.voters = frozenset(view.voters)
+            return None
+        self.voters = frozenset(view.voters)
         return view
 
     async def _step(self, view: Members) -> bool:

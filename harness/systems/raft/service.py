@@ -124,6 +124,7 @@ class RaftService(Service):
             learners=tuple(config["learners"]),
             outgoing=tuple(config["outgoing"]),
             is_settled=not config["is_changing"],
+            term=int(status["term"]),
         )
 
     def change_members(self, voters: Sequence[str], learners: Sequence[str]) -> Call:

@@ -109,6 +109,7 @@ class OperatedNode:
             learners=core.config.learners,
             outgoing=core.config.outgoing,
             is_settled=not core.is_changing_config,
+            term=core.term,
         )
 
     def change_members(self, voters: Sequence[str], learners: Sequence[str]) -> str | None:

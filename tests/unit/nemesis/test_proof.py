@@ -397,6 +397,30 @@ def test_members_leave_and_come_back_as_learners_first():
 
 
 @pytest.mark.usefixtures("_quick")
+def test_the_view_of_a_deposed_leader_is_not_believed():
+    """The leader of term 2 has removed n2. The leader of term 1 does not know that."""
+    everybody, without_n2 = ("n1", "n2", "n3"), ("n1", "n3")
+
+    async def script():
+        clique = Clique()
+        views = [Members(everybody, term=2), Members(everybody, term=1), Members(without_n2, term=3)]
+
+        async def members():
+            believed.append(driver.voters)
+            return views.pop(0)
+
+        clique.members = members
+        driver = MembershipDriver(clique, everybody, lambda node: None, clique.leader)
+        driver.set_desired({"n2"}, ())
+        assert await driver.settle() == ""
+        return clique.asked
+
+    believed = []
+    assert asyncio.run(script()) == [(without_n2, ())]
+    assert believed[-1] == set(without_n2)
+
+
+@pytest.mark.usefixtures("_quick")
 def test_a_hasty_operator_goes_on_at_once_and_next_time_turns_around():
     """Whom the leader can still reach stays in force with it: so a system that allows this has two majorities."""
 
