@@ -144,6 +144,10 @@ class OptionalFeatures(Protocol):
         del node, others
         return True
 
+    def leader_facts(self) -> dict[str, Any]:
+        """Return the facts on who led before any load. They are known once the cluster is open."""
+        return {}
+
     async def is_leading(self, node: str) -> bool:
         """Return whether the adapter says that a node leads."""
         del node

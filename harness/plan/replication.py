@@ -202,13 +202,12 @@ def _following(focus: ReplicationFocus, config: Config, explicit: Collection[str
 
 
 def serves_with_majority(config: Config) -> bool:
-    """Whether any majority of the nodes must be able to serve. That is not assumed of nodes with different roles."""
-    return (
-        (not why_no_failover(config) if has_leader(config) else config.nodes >= 3)
-        and system_of(config).serves_with_majority
-        and not has_several_roles(config)
-        and config.nodes <= VOTERS_MAX
-    )
+    """Whether any majority must be able to serve. Of many nodes, or different roles, only a promise says that."""
+    system = system_of(config)
+    is_promised = system.service is not None and system.service.promises_majority
+    is_usual = system.serves_with_majority and not has_several_roles(config) and config.nodes <= VOTERS_MAX
+    can_lose_a_node = not why_no_failover(config) if has_leader(config) else config.nodes >= 3
+    return can_lose_a_node and (is_promised or is_usual)
 
 
 def stall_bound_s(config: Config, backoff_s: float = 0.0, startup_s: float = 0.0) -> float:

@@ -146,6 +146,7 @@ class Recovery:
         stuck_majority: a bare majority that accepted none; `write_error` has its last error.
         slow_majorities: the bare majorities that accepted one only at the second attempt.
         late_majorities: those that needed even longer. They count as served until `blame_late_majority` is called.
+        last_claims: the nodes that claimed to lead when bare majorities were due.
         awaited_until_ns: when the wait for the nodes, or for a write, was over; None if neither was needed.
         removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
         maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
@@ -174,6 +175,7 @@ class Recovery:
     operator_error: str = ""
     late_majorities: list[LateMajority] = field(default_factory=list)
     awaited_until_ns: int | None = None
+    last_claims: tuple[str, ...] = ()
 
     def blame_late_majority(self, give_up_s: float) -> None:
         """Count a majority as stuck if it was later than the system's wait for a silent follower explains."""

@@ -165,6 +165,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
         reach: on real servers, the sites that were crashed and what was not tried (`harness.verdict.reach`).
         rerun_command: the command that repeats a single run that did not pass.
         settings: unset if the run was given its plan, and up to release 0.9.0.
+        design: see `harness.verdict.design.Design`; empty up to release 0.11.0.
     """
 
     valid: bool | Literal["unknown"]
@@ -197,6 +198,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     reach: dict[str, Any] | UnsetType = UNSET
     rerun_command: str | UnsetType = UNSET
     settings: StoredSettings | UnsetType = UNSET
+    design: dict[str, Any] = {}
 
     @property
     def verdict(self) -> Validity:

@@ -50,6 +50,7 @@ from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.verdict import judge
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.design import Design, design_of
 from splitbrain.harness.verdict.hints import OPERATOR_HINT
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Fault, Kill, Pause
@@ -240,9 +241,12 @@ class _Calibration:
     @property
     def all_lead(self) -> bool:
         """Whether every node claimed to lead, and none named a term, as the leader of a shard would."""
-        monitor = self._cluster.monitor
-        has_terms = any(term is not None for term in monitor.first_leaders.values())
-        return self._cluster.machines.service.has_leader and monitor.claims.is_leaderless and not has_terms
+        design = self._design
+        return design.is_leaderless and len(design.first_claims) > 1 and not design.names_terms
+
+    @property
+    def _design(self) -> Design:
+        return design_of(self._plan.config, RunRecord(stored_facts=self._cluster.leader_facts()))
 
     @property
     def crashes(self) -> list[str]:
@@ -383,7 +387,7 @@ class _Calibration:
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
         # The nodes have no single leader, so there is nothing to fail over.
-        if self._has_dependent_roles and cluster.monitor.claims.is_leaderless:
+        if self._has_dependent_roles and self._design.is_leaderless:
             return 0.0
         if settles_first:
             settle_s = min(SETTLE_S_MAX, limit_s / 2)
@@ -444,10 +448,11 @@ class _Calibration:
         await self._cluster.pause(leader)
 
     def _expects_failover(self) -> bool:
-        """Whether the user requires a failover, or the nodes hold elections and that check is not turned off."""
-        config, cluster = self._plan.config, self._cluster
-        holds_elections = node_events.has_election(cluster.monitor.first_leaders, cluster.events.recorded())
-        return bool(config.require_failover) or (holds_elections and not waives_failover(config))
+        """Whether the user requires a failover, or the design implies one and that check is not turned off."""
+        config, design = self._plan.config, self._design
+        is_promised = design.promises_majority and design.is_majority_enough and design.has_one_leader
+        is_implied = is_promised or design.holds_elections(self._cluster.events.recorded())
+        return bool(config.require_failover) or (is_implied and not waives_failover(config))
 
     async def _restart_s(self) -> float:
         """Return the time of the slowest restart.

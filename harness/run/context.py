@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cached_property
+
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
@@ -10,6 +12,7 @@ from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.systems.base import Client, ClientOptions
+from splitbrain.harness.verdict.design import Design, design_of
 
 
 class RunContext:
@@ -62,6 +65,11 @@ class RunContext:
     def time_is_up(self) -> bool:
         """Whether the load is over, so that none of its operations may start."""
         return bool(self.record.ending) or self.is_stopped or self.cluster.now_ns() >= self.load_end_ns
+
+    @cached_property
+    def design(self) -> Design:
+        """The design of the system. Ask for it only once the cluster is open."""
+        return design_of(self.plan.config, self.record)
 
     @property
     def load_end_ns(self) -> int:

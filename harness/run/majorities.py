@@ -14,7 +14,8 @@ failure proves nothing.
 
 Without a leader, no failover has shown that a majority suffices. So a node is blamed only if some majority serves, and
 none of those with that node does. A fixed primary with a synchronous standby fits that too. So one of the failed
-majorities must also have served alone earlier in the run, unless the system is known to have no fixed primary.
+majorities must also have served alone earlier in the run, unless the system is known to have no fixed primary. If the
+adapter promises that any majority serves, none need have served before.
 """
 
 from __future__ import annotations
@@ -52,8 +53,8 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
         return
     is_led = has_leader(run.plan.config)
     if is_led and isinstance(run.cluster, PrimariesTarget):
-        primaries = await run.cluster.primaries()
-        if len(primaries) > 1:
+        recovery.last_claims = tuple(await run.cluster.primaries())
+        if run.design.takes_for_shards(recovery.last_claims):
             return  # with shards, a majority of all nodes may lack some of the data
 
     voters = recovery.voters or run.plan.nodes
@@ -102,7 +103,7 @@ async def _probe_without_leader(
                 errors[members] = error
                 continue
             served.update(members)
-        if not served:
+        if not served and not run.design.promises_majority:
             return
     if stuck := next(itertools.filterfalse(served.issuperset, required), None):
         recovery.stuck_majority = tuple(sorted(stuck, key=lambda node: node not in served))

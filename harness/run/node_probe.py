@@ -33,9 +33,8 @@ class NodeProbe:
 
     def __init__(self, run: RunContext) -> None:
         self._run = run
-        self._adapter = run.components.system.adapter
         self._nodes: list[str] = []  # those to examine; none if this run probes no nodes
-        if self._adapter is not None and run.plan.probes_nodes and len(run.plan.nodes) > 1:
+        if run.components.system.adapter is not None and run.plan.probes_nodes and len(run.plan.nodes) > 1:
             jobs = run.cluster.finished_jobs()  # they ran once and exited, such as a schema migration
             self._nodes = [node for node in run.plan.nodes if node not in jobs]
         #: The nodes that clients should reach, and have not yet. If there is only one, the load is probe enough.
@@ -105,10 +104,10 @@ class NodeProbe:
         run = self._run
         if not self._nodes or not (requests := self._successful_requests()):
             return  # if nothing has succeeded, other checks say so
-        assert self._adapter is not None, "only an adapter's nodes are probed"
         self._note_answers()
-        may_have_shards = not self._adapter.serves_with_majority
-        evidence = NodeEvidence(run.cluster, self._client_of, requests, may_have_shards=may_have_shards)
+        evidence = NodeEvidence(
+            run.cluster, self._client_of, requests, may_have_shards=run.design.denies_majority
+        )
         for attempt in range(LAST_PROBES):
             if attempt:  # a node may still be recovering
                 await asyncio.sleep(PAUSE_S)

@@ -35,7 +35,7 @@ def quorum_facts(run: RunContext, steps: Sequence[quorums.Step]) -> dict[str, An
     # `keeps_writes` is false if an acknowledged write need not be visible at once, as under eventual consistency.
     if not steps or not components.keeps_writes:
         return {}
-    if record.facts.assumes_shards:  # a key may live on only some of the nodes
+    if run.design.has_terms_by_shard:  # a key may live on only some of the nodes
         return {}
 
     has_disk_faults = bool(record.facts.disk_backend)

@@ -159,8 +159,6 @@ class _Runner:
         is_real_time = not run.plan.config.cluster_kind.has_virtual_time
         self._announce = progress.announce if is_real_time and isinstance(progress, Announcer) else None
         self._final_phase = FinalPhase(run, self._announce)
-        service = run.components.system.service
-        self._has_unique_terms = service is not None and service.has_unique_terms
 
     def run(self) -> None:
         cluster, record, injector = self._cluster, self._record, self._injector
@@ -207,6 +205,7 @@ class _Runner:
             cluster.announce_waits(self._progress.announce)
         with waiting(self._announce, "the nodes to start"):
             await self._injector.follow_startup(cluster.open)
+        self._record.stored_facts = cluster.leader_facts()
         run.client_nodes = tuple(cluster.client_nodes)
         if self._plan.is_recording:
             run.client_nodes = await self._injector.in_recorded_roles(run.client_nodes)
@@ -401,7 +400,7 @@ class _Runner:
     async def _poll_nodes(self) -> str:
         """Describe a violation that the nodes show: two leaders in a term, a panic, or replicas that differ."""
         cluster = self._cluster
-        if self._has_unique_terms:
+        if self._run.design.has_unique_terms:
             violations = election_safety.violations_so_far(cluster.role_changes(), cluster.now_ns() / 1e9)
             if violations:
                 return violations[0].headline()
@@ -467,9 +466,8 @@ class _Runner:
         record.violations = observed.violations
         if observed.lost_ns is not None:
             _discard_symptoms_of_loss(record, observed.lost_hosts, observed.lost_ns)
-        # If the cluster did not check its own invariants, check that no term had two leaders. With shards that does not
-        # hold, since each has its own leader.
-        if record.violations is None and self._has_unique_terms and not record.facts.assumes_shards:
+        # If the cluster did not check its own invariants, check that no term had two leaders.
+        if record.violations is None and self._run.design.has_unique_terms:
             record.violations = election_safety.violations(record.events)
         record.violated_ns = (
             observed.violated_ns if observed.events is None else _first_node_failure_ns(record)

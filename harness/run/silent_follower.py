@@ -28,13 +28,14 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.plan.model import has_leader
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.verdict.design import design_of
 
 NOTICEABLE_S = 3.0  # every limit has room for a shorter wait
 ONSET_S = 1.0  # a system may still write for a moment, until it misses a heartbeat
@@ -122,8 +123,8 @@ class _Measurement:
             await cluster.close()
 
     async def _leader(self) -> str | None:
-        is_led = has_leader(self._config) and not self._cluster.monitor.claims.is_leaderless
-        return await self._cluster.leader() if is_led else None
+        design = design_of(self._config, RunRecord(stored_facts=self._cluster.leader_facts()))
+        return None if design.is_leaderless else await self._cluster.leader()
 
     async def _write_without_s(self, follower: str, limit_s: float, leader: str | None) -> float | None:
         """Pause a follower, and return the time until a write succeeds; None if none does under this leader."""

@@ -112,6 +112,9 @@ class ExternalService(Service):
         self.bypasses_libc = system.bypasses_libc
         self.has_unique_terms = system.has_unique_terms
         self.may_have_shards = not sets_attribute(system, "has_unique_terms")
+        self.promises_majority = (
+            sets_attribute(system, "serves_with_majority") and system.serves_with_majority
+        )
         self.reports_version = type(system).server_version is not System.server_version
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")

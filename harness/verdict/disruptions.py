@@ -24,6 +24,7 @@ from typing import NamedTuple
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.member_requests import REQUEST, RESPONSE
 from splitbrain.harness.record.node_events import RESTORED, Leadership, leaderships
+from splitbrain.harness.verdict.design import Design
 from splitbrain.harness.verdict.exercise import Disruption
 from splitbrain.harness.verdict.healthy_majority import extent_of
 from splitbrain.nemesis.plan.faults import Latency, Partition
@@ -62,14 +63,12 @@ class Disruptions:
         ignored_transfers: how many transfers failed in a healthy cluster, if that is a violation; else 0.
     """
 
-    def __init__(self, record: RunRecord, failover_s: float, writes_s: Sequence[float]) -> None:
+    def __init__(self, record: RunRecord, design: Design, writes_s: Sequence[float]) -> None:
         self._record = record
-        self._failover_s = failover_s
+        self._failover_s = design.failover_s or 0.0
         self._faults = [fault for fault in record.faults if self._may_disrupt(fault)]
         self._leaderships: list[Leadership] = []
-        # A system with shards starts with several leaders.
-        has_one_leader = not record.facts.is_leaderless and len(record.facts.first_leaders) <= 1
-        if has_one_leader and failover_s:
+        if design.has_one_leader and design.failover_s:
             # Each is a time in which one node claimed to lead, from `start_s` until the event `end`, if any.
             self._leaderships = leaderships(record.events)
 

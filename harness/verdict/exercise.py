@@ -91,6 +91,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         disruptions: the count of each `Disruption`.
         longest_outage: see `harness.verdict.outages`. `longest_outage_s` counts only complete outages under load.
         searched_s: the part of `load_s` in runs whose `longest_outage` is known.
+        guess: the checks that a guess of the system's design has switched off (`harness.verdict.design`).
         judged_writes, backed_writes: see `harness.record.quorums.Quorums`.
         harmless_proofs, proofs_s: by kind of suspicion, the proofs that showed nothing; and the time of all proofs.
         gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
@@ -147,6 +148,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     longest_outage: Outage | None = None
     searched_s: float = 0.0
     backgrounds: dict[str, int] = {}
+    guess: str = ""
 
     def __post_init__(self) -> None:
         fields = (
@@ -195,6 +197,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         outages = filter(None, (self.longest_outage, other.longest_outage))
         return Exercise(
             longest_outage=max(outages, key=lambda outage: (outage.seconds, outage.seed or 0), default=None),
+            guess=self.guess or other.guess,
             searched_s=self.searched_s + other.searched_s,
             longest_stall=max(stalls, key=lambda stall: (stall.seconds, stall.seed or 0), default=None),
             disruptions=_summed(self.disruptions, other.disruptions),

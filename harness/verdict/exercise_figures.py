@@ -15,7 +15,6 @@ from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.plan.run_table import background_in
 from splitbrain.harness.plan.storage import TIMED_DISK_FAULTS
 from splitbrain.harness.record.facts import RunRecord, triggered_ids
-from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.refused_calls import without_probes
 from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.capabilities import (
@@ -31,6 +30,7 @@ from splitbrain.harness.systems.capabilities import (
 )
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.availability import Availability
+from splitbrain.harness.verdict.design import Design, design_of
 from splitbrain.harness.verdict.disk import limits_of_run
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
 from splitbrain.harness.verdict.request_gaps import isolated_errors, operation_gaps, switches
@@ -38,6 +38,7 @@ from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.timing import FAULT_LENGTH_FACTORS, Timing
 from splitbrain.nemesis.plan.trigger import Trigger
 
 _MAIN_FAULTS: dict[str, tuple[type, ...]] = {
@@ -79,7 +80,7 @@ _Gaps = dict[str, Obstacle | None]  # by subject
 
 def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
     """Return the figures of a run: what it tested, and on real servers also what it did not."""
-    system = system_of(config)
+    system, design = system_of(config), design_of(config, record)
     load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
     concurrent, contending = _pairs(ops, load_ns)
 
@@ -112,8 +113,8 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
                 if name == config.workload or not (system.adapter and has_stubs(system.adapter, name)):
                     workloads[name] = int(name == config.workload)
         if replication.is_replicated(config):
-            situations = count_situations(ops, record, config.op_timeout_ms)
-            untried |= _replication_gaps(config, record, situations)
+            situations = count_situations(ops, record, config)
+            untried |= _replication_gaps(config, design, situations)
 
     untried_with_reason = {}
     for subject, obstacle in untried.items():
@@ -124,18 +125,20 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
             untried_with_reason[subject] = for_user(system.adapter, obstacle)
 
     failover_s = config.failover_s
+    if design.has_one_leader and design.failover_s and _has_outlasted_failover(record, design.failover_s):
+        failover_s = design.failover_s  # although a fault plan was not timed by it
     if record.is_test_driven and failover_s:
         # A user's test may end during any fault, so even a fault that is long enough need not cause a failover.
         failover_s = None
     has_unexpected_election = False
     if config.assume_fixed_primary and config.failover_s == 0:
-        has_unexpected_election = has_election(record.facts.first_leaders, record.events)
+        has_unexpected_election = design.holds_elections(record.events)
 
     armed = {fault_id: description for fault_id, (description, _) in waiting.items()}
     unaimed_faults = [fault for fault in record.faults if fault.is_unaimed]
     return Exercise(
         failover_s=failover_s,
-        leader_changes=None if record.facts.is_leaderless else record.leader_changes,
+        leader_changes=None if design.is_leaderless else record.leader_changes,
         # A fault that was meant for another node may be too short for a failover.
         leader_hits=sum(fault.hit_leader and not fault.is_unaimed for fault in record.faults),
         excused_exits=count_excused(record.exits).total(),
@@ -171,6 +174,13 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         outage_s=round(availability.share_out_in_all * load_ns / 1e9, 3),
         longest_outage_s=round(availability.longest_outage_s, 3),
     )
+
+
+def _has_outlasted_failover(record: RunRecord, failover_s: float) -> bool:
+    """Whether a fault has hit the leader for as long as one that is timed for this failover would."""
+    length_ms = min(FAULT_LENGTH_FACTORS) * Timing(1000 * failover_s, 0).unit_ms
+    hits = (fault.event for fault in record.faults if fault.hit_leader)
+    return any(hit.stop_ms - hit.start_ms >= length_ms for hit in hits)
 
 
 def _restarts(record: RunRecord) -> int:
@@ -248,16 +258,16 @@ def _other_gaps(config: Config, record: RunRecord) -> _Gaps:
     return untried
 
 
-def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str, int]) -> _Gaps:
+def _replication_gaps(config: Config, design: Design, situations: Mapping[str, int]) -> _Gaps:
     system = system_of(config)
     assert system.service is not None, "a replicated system runs on real nodes"
-    has_failover = not replication.why_no_failover(config) and not record.facts.is_leaderless
+    has_failover = not replication.why_no_failover(config) and not design.is_leaderless
     untried: _Gaps = {}
     if not system.service.tells_digests:
         untried[obstacles.DIGESTS] = system.obstacle_to("digests")
     if not system.service.has_leader:
         untried[obstacles.LEADS] = replication.why_no_failover(config)
-    elif has_failover and all(term is None for term in record.facts.first_leaders.values()):
+    elif has_failover and not design.names_terms:
         untried[obstacles.TERMS] = _NO_TERMS
     if has_failover and system.service.member_traits is not None:
         untried |= _member_gaps(config, situations)
@@ -267,7 +277,7 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
     majorities = by_sweep("--bare-majorities")
     if config.bare_majorities:
         majorities = Obstacle(
-            Cause.ADAPTER if record.facts.assumes_shards else Cause.SEEDS,
+            Cause.ADAPTER if design.has_shards else Cause.SEEDS,
             "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority",
         )
     clock = _without_shims(config) or (by_sweep() if CLOCK in system.survives else _by_clock_fault(config))
@@ -278,7 +288,7 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
         (Situation.LONG_PARTITION, "partition" not in lacking, by_sweep("--fault-length 60s")),
         (
             Situation.BARE_MAJORITIES,
-            config.bare_majorities or replication.serves_with_majority(config),
+            config.bare_majorities or not design.why_no_majority,
             majorities,
         ),
         (Situation.LEADER_CLOCK, has_failover and CLOCK not in lacking, clock),
@@ -363,12 +373,6 @@ def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[s
         yield (
             "the leader changed, but the faults were timed for a system without failover; give the "
             "system's failover time with --failover"
-        )
-    if record.facts.assumes_shards:  # `first_leaders` are the nodes that led before the load began
-        yield (
-            f"election safety was not checked: {', '.join(record.facts.first_leaders)} each led before any load "
-            "or fault, so they are assumed to lead different shards. If they do, set has_unique_terms = False in "
-            "the adapter; if only one node may lead, set it to True"
         )
 
 

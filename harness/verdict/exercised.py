@@ -20,6 +20,7 @@ from splitbrain.harness.errors import Valid
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.availability import Availability, availability_of
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.design import guess_of
 from splitbrain.harness.verdict.effect import spans_in
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.hints import hints_for
@@ -37,7 +38,8 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     hints = tuple(hints_for(run.checks, run.ops, run.components, run.record))
     availability = Availability(**run.once(availability_of).details)
     figures = exercise_of(run.ops, run.config, run.record, availability)
-    figures = msgspec.structs.replace(figures, hints=hints)
+    guess = guess_of(run.design, run.record.recovery.last_claims if run.record.recovery else ())
+    figures = msgspec.structs.replace(figures, hints=hints, guess=guess)
     # Add the longest time without service, and the counts of needless changes of leader. They do not affect this check,
     # so an exception in computing them is ignored here. The outage is then reported as not known.
     with contextlib.suppress(Exception):
@@ -56,7 +58,9 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
 
 
 def pass_lines(figures: exercise.Exercise) -> Iterator[str]:
-    """For the summary of a pass, say how many writes were acknowledged only once a majority had them, if known."""
+    """For the summary of a pass, name any guess, and say how many writes waited for a majority, if that is known."""
+    if figures.guess:
+        yield f"note: {figures.guess}"
     if not figures.judged_writes:
         return
     line = f"{figures.backed_writes} of {counted(figures.judged_writes, 'write')} waited for a majority"

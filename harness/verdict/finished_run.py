@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TypeVar, cast
 
 from splitbrain.checkers import Op
@@ -13,6 +14,7 @@ from splitbrain.harness.plan.components import Components
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.design import Design, design_of
 
 T = TypeVar("T")
 
@@ -41,6 +43,10 @@ class FinishedRun:
     @property
     def config(self) -> Config:
         return self.components.config
+
+    @cached_property
+    def design(self) -> Design:
+        return design_of(self.config, self.record)
 
     def once(self, compute: Callable[[FinishedRun], T]) -> T:
         """Return what a function computes from this run. It is called only for the first check that asks."""

@@ -10,6 +10,7 @@ from splitbrain.harness.plan.components import EVENTUAL_CHECKERS, Components
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.systems.damaged_values import undecoded_hint
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.design import design_of
 
 READS_OF_DELETED_MIN = 2
 OPERATOR_HINT = (
@@ -54,7 +55,9 @@ def _may_be_lag(failed: Collection[str], components: Components, record: RunReco
     workload = components.config.workload
     if workload not in EVENTUAL_CHECKERS or components.is_eventual:  # there is no weaker check to switch to
         return False
-    if not record.facts.is_leaderless:  # a system with a leader usually promises current reads
+    if not design_of(
+        components.config, record
+    ).is_leaderless:  # a system with a leader usually promises current reads
         return False
     if "agreement" in failed:  # replicas that still differ when idle do not merely lag
         return False

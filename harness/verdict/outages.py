@@ -26,10 +26,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
-from splitbrain.harness.plan.model import has_leader
 from splitbrain.harness.record.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.record.stall import Outage, Stall
-from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.availability import LONG_NS, is_read
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.healthy_majority import Doubt
@@ -85,7 +83,7 @@ class Outages:
         for kind, spans in self._spans_by_kind.items():
             waits = list(self._waits_of_kind(kind, spans))
             yield from waits
-            if not self._may_have_shards():
+            if self._config.nodes == 1 or not self._search.design.may_fail_by_key:
                 continue
             for wait in sorted(self._waits_of_keys(kind, spans), key=_length_ns, reverse=True):
                 common_ns = sum(_overlap_ns(wait, common.from_ns, common.to_ns) for common in waits)
@@ -124,19 +122,6 @@ class Outages:
 
     def _last_end_ns(self, spans: Sequence[Span]) -> int:
         return min(self._record.end_ns, max(span.completed_ns for span in spans))  # one may never have ended
-
-    def _may_have_shards(self) -> bool:
-        config, facts = self._config, self._record.facts
-        if (
-            system_of(config).adapter is None
-            or config.nodes == 1
-            or self._search.expectation.is_majority_enough
-        ):
-            return False
-        return facts.assumes_shards or self._is_leaderless()
-
-    def _is_leaderless(self) -> bool:
-        return not has_leader(self._config) or self._record.facts.is_leaderless
 
     def _of_nodes(self, stalls: Sequence[Stall]) -> Iterator[Outage]:
         why = self._search.expectation.why_no_bound
@@ -208,7 +193,8 @@ class Outages:
     def _unjudged_ns(self, wait: _Wait) -> Counter[str]:
         """Return the parts of an outage in which no stall is judged, by their reason."""
         unjudged_ns = Counter({AFTER_LOAD: _overlap_ns(wait, self._load_end_ns, wait.to_ns)})
-        may_declare = self._is_leaderless() and system_of(self._config).serves_with_majority
+        design = self._search.design
+        may_declare = not (design.has_one_leader or design.why_no_majority)
         for start_ns, end_ns, doubt in self._search.doubtful:
             reason = f"{doubt}; {MAJORITY_REMEDY}" if doubt is Doubt.NEEDS_ALL and may_declare else str(doubt)
             unjudged_ns[reason] += _overlap_ns(wait, start_ns, min(end_ns, self._load_end_ns))

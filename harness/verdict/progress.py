@@ -36,6 +36,7 @@ from splitbrain.harness.record.node_events import leaderships
 from splitbrain.harness.record.stall import Outage, Stall
 from splitbrain.harness.verdict.availability import last_successful_update
 from splitbrain.harness.verdict.checks import Check, Finding, anomaly_details
+from splitbrain.harness.verdict.design import design_of
 from splitbrain.harness.verdict.disruptions import Disruptions
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise import Disruption, Exercise
@@ -82,6 +83,7 @@ class Progress:
         self._ops = ops
         self._config = config
         self._record = record
+        self._design = design_of(config, record)
         self._requests = requests_of(ops, config, record)
 
     @cached_property
@@ -106,7 +108,7 @@ class Progress:
         """The needless changes of leader, the failed transfers of leadership, and the repeated snapshots."""
         writes = [request for request in self._requests if request.kind == "update" and request.served_by]
         writes_s = [write.end_ns / 1e9 for write in writes]
-        return Disruptions(self._record, self._config.failover_s or 0.0, writes_s)
+        return Disruptions(self._record, self._design, writes_s)
 
     def check(self) -> tuple[Check, ...]:
         """Return the check `liveness`, if progress was lacking or the run had the phase of `--liveness`; else ()."""
@@ -219,7 +221,7 @@ class Progress:
         if not any(errors_by_node.values()):
             return []
 
-        all_leaderships = [] if record.facts.is_leaderless else leaderships(record.events)
+        all_leaderships = [] if self._design.is_leaderless else leaderships(record.events)
         leaders = set()  # at `to_s`
         for leadership in all_leaderships:
             has_ended = leadership.end is not None and leadership.end.at_s < to_s

@@ -10,11 +10,13 @@ from typing import NamedTuple
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
+from splitbrain.harness.config import Config
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RESPONSE
 from splitbrain.harness.record.node_events import RECEIVING, RESTORED, NodeEvent, leaderships
 from splitbrain.harness.verdict.availability import is_read
+from splitbrain.harness.verdict.design import design_of
 from splitbrain.harness.verdict.effect import NEVER_NS
 from splitbrain.nemesis.plan.faults import ClockSkew, Latency, Loss, Membership, Partition
 from splitbrain.nemesis.target import CLIENTS
@@ -38,17 +40,18 @@ class _Request(NamedTuple):
         return self.is_write and self.outcome == "ok"
 
 
-def count_situations(ops: Sequence[Op], record: RunRecord, op_timeout_ms: int) -> dict[str, int]:
+def count_situations(ops: Sequence[Op], record: RunRecord, config: Config) -> dict[str, int]:
     """Return how often each situation arose."""
-    counts = Counter(_Run(ops, record, op_timeout_ms).situations())
+    counts = Counter(_Run(ops, record, config).situations())
     return {situation.value: counts[situation] for situation in Situation}
 
 
 class _Run:
     """The requests, faults and leaders of a run."""
 
-    def __init__(self, ops: Sequence[Op], record: RunRecord, op_timeout_ms: int) -> None:
-        self._record, self._timeout_ns = record, op_timeout_ms * 1_000_000
+    def __init__(self, ops: Sequence[Op], record: RunRecord, config: Config) -> None:
+        self._record, self._timeout_ns = record, config.op_timeout_ms * 1_000_000
+        self._design = design_of(config, record)
         requests = (
             _Request(
                 ops[start].time_ns,
@@ -62,7 +65,7 @@ class _Run:
         )
         self._requests = sorted(requests, key=lambda request: request.start_ns)
         self._faults = [fault for fault in record.faults if fault.started_ns is not None]
-        self._leaders = [] if record.facts.is_leaderless else leaderships(record.events)
+        self._leaders = [] if self._design.is_leaderless else leaderships(record.events)
         self._process_events = [event for event in record.events if event.event in _ENDS_PROCESS]
         self._snapshot_events = [event for event in record.events if event.event in (RECEIVING, RESTORED)]
         if self._snapshot_events and any(map(self._has_ordinary_matches, [None, *self._faults])):
@@ -167,8 +170,7 @@ class _Run:
 
     def _is_first_shard_leader(self, node: str) -> bool:
         """With shards, the first leaders are recorded one after another, although none has replaced another."""
-        first_leaders = self._record.facts.first_leaders
-        return len(first_leaders) > 1 and node in first_leaders
+        return len(self._design.first_claims) > 1 and node in self._design.first_claims
 
     def _has_died(self, node: str, from_s: float, to_s: float) -> bool:
         return any(

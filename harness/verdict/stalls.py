@@ -23,7 +23,7 @@ Rules
     2. It begins with a request that fails, after one of that kind has succeeded. It lasts only while requests keep
        failing at every healthy node, because clients may be waiting for a node that is cut off.
     3. A node stalls only if every node served before the first fault, and a peer that does not lead serves meanwhile.
-       A shard, whose keys no other node serves, never stalls.
+       A shard, whose keys no other node serves, never stalls, unless any majority was promised to serve.
     4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away. While a
        node is silent, it also allows for the time in which the system gives up on it (`harness.run.silent_follower`).
        That happens only once: an update that succeeds after half of that time shows that it is over.
@@ -38,18 +38,19 @@ from functools import cache, partial
 from operator import attrgetter
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from splitbrain.checkers import Op
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import has_leader, has_several_roles
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.record.node_events import Leadership, leaderships
 from splitbrain.harness.record.stall import Stall
 from splitbrain.harness.systems import adapter_errors
-from splitbrain.harness.systems.capabilities import QUORUMS, capability
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.verdict.design import Design, design_of
 from splitbrain.harness.verdict.effect import NEVER_NS
 from splitbrain.harness.verdict.healthy_majority import Doubtful, Period, Promise, extent_of, healthy_periods
 from splitbrain.nemesis.plan.timing import REFERENCE_FAILOVER_MS
@@ -180,6 +181,8 @@ class Stalls:
 
     def __init__(self, requests: Sequence[Request], config: Config, record: RunRecord) -> None:
         system = system_of(config)
+        self.design = design_of(config, record)
+        config = replace(config, failover_s=self.design.failover_s, restart_s=self.design.restart_s)
         self._requests = requests
         self._config = config
         self._record = record
@@ -189,7 +192,7 @@ class Stalls:
         # A function from the nodes' backoff to the bound, both in seconds.
         self._bound_s = cache(partial(replication.stall_bound_s, config, startup_s=startup_s))
 
-        self.expectation = _expectation_of(config, record)
+        self.expectation = _expectation_of(config, record, self.design)
         failover_ms = 1000 * config.failover_s if config.failover_s else REFERENCE_FAILOVER_MS
         timeout_ms = config.op_timeout_ms if system.adapter else config.attempt_timeout_ms
         needs_operator = system.adapter is not None and system.adapter.total_outage_needs_operator
@@ -215,7 +218,7 @@ class Stalls:
         stalls = [*self._of_kind("update", stretches), *self._of_kind("read", stretches)]
         if system_of(self._config).adapter and self._has_every_node_served():
             for node in self._record.nodes:
-                if self._shares_keys(node):
+                if self.design.promises_majority or self._shares_keys(node):
                     stalls += self._of_node(node, stretches)
         return stalls
 
@@ -252,7 +255,7 @@ class Stalls:
         """Yield the stalls in which this healthy follower served no request, while another follower did (rule 3)."""
         successes_ns = sorted(request.end_ns for request in self._requests if request.served_by == node)
         failures = [request for request in self._requests if node in request.errors]
-        all_leaderships = [] if self._record.facts.is_leaderless else leaderships(self._record.events)
+        all_leaderships = [] if self.design.is_leaderless else leaderships(self._record.events)
         for stretch in stretches:
             periods = [period for period in stretch if node in period.nodes]
             if not periods:
@@ -379,7 +382,7 @@ class Stalls:
         return last.text
 
 
-def _expectation_of(config: Config, record: RunRecord) -> Expectation:
+def _expectation_of(config: Config, record: RunRecord, design: Design) -> Expectation:
     """Return whether a majority is known to be enough, and whether the stalls of a run have a bound."""
     system = system_of(config)
     if config.cluster_kind.is_external:
@@ -395,38 +398,13 @@ def _expectation_of(config: Config, record: RunRecord) -> Expectation:
         is_behind_balancer = config.via == "lb"  # clients connect through a load balancer
         return Expectation(is_majority_enough=not is_behind_balancer)
 
-    def unless_declared(reason: str) -> str:
-        assert system.adapter is not None
-        return f"{reason}; {BOUND_REMEDY}" if system.adapter.stall_bound_s is None else ""
-
-    if not replication.is_replicated(config) or not replication.serves_with_majority(config):
-        return Expectation(
-            is_majority_enough=False, why_no_bound=unless_declared(_why_no_majority_serves(config))
-        )
-
-    if not has_leader(config) or record.facts.is_leaderless:
-        # Without a leader, only the adapter can say that a majority is enough, by declaring the capability QUORUMS.
-        return Expectation(is_majority_enough=capability(system.adapter, QUORUMS).is_on)
-
-    has_one_leader = len(record.facts.first_leaders) == 1  # a system with shards has several
-    # The bound follows from the failover time. A run without faults needs no failover.
-    if config.failover_s is None and record.faults:
-        why = unless_declared("the failover time is unknown")
-        return Expectation(is_majority_enough=has_one_leader, why_no_bound=why)
-    return Expectation(is_majority_enough=has_one_leader)
-
-
-def _why_no_majority_serves(config: Config) -> str:
-    """Name the trait of a system for which `replication.serves_with_majority` does not hold."""
-    if not replication.is_replicated(config):
-        return "the system is not replicated"
-    if has_leader(config) and config.failover_s == 0:
-        return "the primary is fixed"
-    if not system_of(config).serves_with_majority:
-        return "the adapter has serves_with_majority = False"
-    if has_several_roles(config):
-        return "the nodes have different roles"
-    return f"a majority of {config.nodes} nodes is not known to be enough"
+    why_no_bound = design.why_no_majority
+    # The bound follows from the failover time. A run without faults, or without a leader, needs no failover.
+    if not why_no_bound and design.failover_s is None and record.faults and not design.is_leaderless:
+        why_no_bound = "the failover time is unknown"
+    if why_no_bound and system.adapter.stall_bound_s is None:
+        return Expectation(design.is_majority_enough, f"{why_no_bound}; {BOUND_REMEDY}")
+    return Expectation(design.is_majority_enough)
 
 
 def _leaders_during(stall: Stall, all_leaderships: Sequence[Leadership]) -> set[str]:

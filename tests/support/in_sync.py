@@ -1,7 +1,8 @@
-"""A leader that waits for a silent follower before it writes without it, as Kafka does; and two with a bug."""
+"""A leader that waits for a silent follower before it writes without it, as Kafka does; and variants of it."""
 
 import json
 import socket
+from types import MappingProxyType
 
 import splitbrain
 
@@ -24,8 +25,15 @@ def is_awaited(follower):
     return False
 
 def answer(f, key, value=None):
+    if mode == "shards":  # the first two nodes each own half of the keys
+        if address != [leader, *followers][sum(str(key).encode()) % 2]:
+            return "not mine"
+        data[key] = value if f == "write" else data.get(key)
+        return [data[key]]
     if address != leader:
         return "follower"
+    if f == "read" and mode == "blocks reads" and any(map(is_awaited, followers)):
+        return "not enough replicas"
     if f == "write":
         if time.monotonic() > data.get("last write", 0) + 8:  # it would have heard from its followers meanwhile
             silent_since.clear()
@@ -92,3 +100,50 @@ class Sulks(InSync):
     """Once a follower was silent, it takes no write for that time."""
 
     mode = "sulks"
+
+
+class BlocksReads(InSync):
+    mode = "blocks reads"
+
+
+class Unpausable(InSync):
+    inapplicable_faults = MappingProxyType({"pause": "a watchdog kills a frozen process"})
+
+
+class Bounded(InSync):
+    stall_bound_s = 8
+
+
+class Promising(InSync):
+    """It declares its design, and keeps that promise."""
+
+    patience_s, failover_s, serves_with_majority = 0, 0.5, True
+    claimants, term = 1, 0
+
+    def leads(self, node):
+        return node.number <= self.claimants and (self.term or True)
+
+
+class NeedsAll(Promising):
+    patience_s, ready_timeout_s = 10_000, 5
+
+
+class Shards(InSync):
+    mode, failover_s = "shards", 0.5
+
+    def leads(self, node):
+        return 1 if node.number <= 2 else False
+
+
+class DeclaredShards(Shards):
+    has_unique_terms = serves_with_majority = False
+
+
+class PromisingShards(Shards):
+    has_unique_terms, serves_with_majority = False, True
+
+
+class Unmeasured(Promising):
+    """No other node ever takes over, which only a measurement can show."""
+
+    failover_s, ready_timeout_s = None, 3

@@ -326,7 +326,7 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     def role_changes(self) -> Sequence[NodeEvent]:
         # With a leader for each shard, several simultaneous leaders are normal.
-        return () if self.monitor.assumes_shards else self.events.role_changes
+        return self.events.role_changes
 
     def keep_data(self, *, has_failed: bool) -> None:
         # If the run has secrets, no data is kept: they cannot be masked in files that are compressed or encoded.
@@ -418,6 +418,13 @@ class RealCluster(RealTarget, OptionalFeatures):
     def _replicas(self) -> Replicas | None:
         return self.monitor.replicas.replicas if self.monitor.replicas is not None else None
 
+    def leader_facts(self) -> dict[str, Any]:
+        return {
+            "is_leaderless": self.monitor.claims.is_leaderless,
+            "first_leaders": self.monitor.first_leaders,
+            "assumes_shards": self.monitor.assumes_shards,
+        }
+
     def facts(self) -> dict[str, Any]:
         machines = self.machines
         excused = count_excused(self.exits())  # the exits that a fault explains, by kind of fault
@@ -428,9 +435,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             "sometimes": self.supervisor.assertions.outcomes.reached,
             "node_versions": self.monitor.versions.changes,
             "roles": dict(zip(self.nodes, machines.service.roles, strict=False)),
-            "is_leaderless": self.monitor.claims.is_leaderless,
-            "first_leaders": self.monitor.first_leaders,
-            "assumes_shards": self.monitor.assumes_shards,
+            **self.leader_facts(),
             "network_backend": msgspec.to_builtins(machines.backend),
             "disk_backend": "fuse" if machines.fuse.is_used else shim_backend,
             # A packet has "met" a fault if it was sent on a link that had one.

@@ -100,6 +100,7 @@ class Monitor:
         """Whether we take the system to be sharded: its adapter leaves that open, and it began with several leaders."""
         return (
             self._service.may_have_shards
+            and not self._service.promises_majority
             and sum(term is not None for term in self.first_leaders.values()) > 1
         )
 
@@ -154,7 +155,7 @@ class Monitor:
             # it has no leader; if only several do, it has shards.
             leader_count = len(self.claims)
             self.claims.is_leaderless = leader_count > 1 and leader_count >= len(names)
-            self._is_sharded = 1 < leader_count < len(names)
+            self._is_sharded = 1 < leader_count < len(names) and not self._service.promises_majority
             self._loop_statuses = dict(self._latest_statuses)
             if self._events.listeners:
                 jobs |= {f"leader {name}": self._poll_leadership(name) for name in names}

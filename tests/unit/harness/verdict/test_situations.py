@@ -49,7 +49,7 @@ def cut_off(node):
 
 def arisen(fault, requests, events=(), recovery=None):
     record = RunRecord([fault], nodes=NODES, events=events, recovery=recovery)
-    return {name for name, count in count_situations(history(*requests), record, 1000).items() if count}
+    return {name for name, count in count_situations(history(*requests), record, Config()).items() if count}
 
 
 @pytest.mark.parametrize(
@@ -197,7 +197,7 @@ def test_a_transfer_counts_only_if_its_request_explains_the_election(
     events = merge(ELECTIONS, [NodeEvent(at_s, "n1", event, fields) for event in (REQUEST, RESPONSE)])
     transfer = from_1_to_5_s(Membership(aim="follower", nodes=(member,), change="transfer"))
     record = RunRecord([transfer, *other_faults], nodes=NODES, events=events)
-    assert count_situations([], record, 1000)[Situation.LEADER_TRANSFER] == count
+    assert count_situations([], record, Config())[Situation.LEADER_TRANSFER] == count
 
 
 @pytest.mark.parametrize(
