@@ -7,7 +7,7 @@ failpoint can inject a fault (`nemesis.sites`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -116,18 +116,27 @@ class LogMatch(NamedTuple):
     why_partial: str = ""
 
 
+class FollowerWait(NamedTuple):
+    """How long writes wait for a silent follower (`harness.run.silent_follower`), and whether reads wait too."""
+
+    seconds: float = 0.0
+    blocks_reads: bool = False
+
+
 class LateMajority(NamedTuple):
     """A bare majority that accepted a write only `late_s` after its last attempt should have ended with `error`.
 
     Attributes:
         members: first those that had served in another majority by then, or lead.
         unproven: the members that had not served in another one.
+        waited_s: the whole length of that attempt.
     """
 
     members: tuple[str, ...]
     unproven: frozenset[str]
     late_s: float
     error: str
+    waited_s: float
 
 
 @dataclass(slots=True)
@@ -177,10 +186,10 @@ class Recovery:
     awaited_until_ns: int | None = None
     last_claims: tuple[str, ...] = ()
 
-    def blame_late_majority(self, give_up_s: float) -> None:
-        """Count a majority as stuck if it was later than the system's wait for a silent follower explains."""
+    def blame_late_majority(self, is_excused: Callable[[LateMajority], bool]) -> None:
+        """Count the first late majority without an excuse as stuck."""
         for late in self.late_majorities:
-            if late.late_s > give_up_s and not self.stuck_majority:
+            if not is_excused(late) and not self.stuck_majority:
                 self.stuck_majority, self.write_error = late.members, late.error
                 self.served_in_majority -= late.unproven
 
@@ -277,7 +286,7 @@ class RunRecord:
         answered_polls_s: when each real node answered the regular poll of its status.
         settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
         lost_ns: since when the connection to some host was lost; None if none was.
-        give_up_s: the system's wait for a silent follower (`harness.run.silent_follower`); 0 if it was not needed.
+        follower_wait: 0 s unless the verdict has depended on it.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -320,7 +329,7 @@ class RunRecord:
     refusals: dict[int, dict[str, str]] = field(default_factory=dict)
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
     lost_ns: int | None = None
-    give_up_s: float = 0.0
+    follower_wait: FollowerWait = field(default_factory=FollowerWait)
 
     def add_problems(self, *messages: str, code: str) -> None:
         """Record problems that keep the run from being valid."""

@@ -24,8 +24,8 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
         fault: the last one that began before it; "" if none did.
         seed: that of its run, by which the summary of many runs names it.
         basic_check: the name of its run, if that was a basic check: one with fixed faults, and not random ones.
-        give_up_s: the part of the bound in which the system gives up on a silent node; None if no node was silent, or
-            the bound is declared.
+        give_up_s: the part of the bound in which the system gives up on a silent node; None if that cannot explain
+            the stall, or the bound is declared.
     """
 
     kind: str

@@ -47,6 +47,7 @@ from splitbrain.harness.record.results import Results, StoredSettings
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.load import LoadSource
 from splitbrain.harness.run.progress import Announcer, Progress
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import guard, judge, report
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.guard import guarded
@@ -207,20 +208,24 @@ def _allow_for_silent_follower(plan: Plan, record: RunRecord, progress: Progress
     """Measure that time, and add it to the record. No plan keeps it, since a fix may well change it."""
     from splitbrain.harness.run import silent_follower  # noqa: PLC0415 - only for real nodes
 
+    adapter, recovery = system_of(plan.config).adapter, record.recovery
+    if recovery is not None and adapter is not None and (bound_s := adapter.stall_bound_s) is not None:
+        recovery.blame_late_majority(lambda late: late.waited_s <= bound_s)  # a declared bound is final
+        return
     if isinstance(progress, Announcer):
         progress.announce("measuring for how long a healthy cluster waits for a silent follower")
     try:
-        record.give_up_s = silent_follower.give_up_s(plan.config)
+        record.follower_wait = silent_follower.measure(plan.config, record)
     except Interrupted:
         record.ending = Ending(Reason.INTERRUPT, record.end_ns // 1_000_000)
         record.add_problems("the wait for a silent follower was not measured", code="interrupted")
     except (SetupError, CutShort) as error:
         # A run with a problem neither passes nor is blamed for a stall.
-        problem = f"the run had a long outage, and the wait for a silent follower cannot be measured: {error}"
+        problem = f"the run had a long outage, and the wait for a silent follower is unknown: {error}"
         record.add_problems(problem, code="harness-error")
     else:
-        if record.recovery is not None:
-            record.recovery.blame_late_majority(record.give_up_s)
+        if recovery is not None:
+            recovery.blame_late_majority(lambda late: late.late_s <= record.follower_wait.seconds)
 
 
 @contextlib.contextmanager

@@ -200,4 +200,5 @@ def _late(
     unproven = frozenset(members) - recovery.served_in_majority
     if not has_leader(run.plan.config):  # or else the leader is the first
         members = tuple(sorted(members, key=lambda node: node in unproven))
-    return LateMajority(members, unproven, (run.cluster.now_ns() - due_ns) / 1e9, error)
+    late_s = (run.cluster.now_ns() - due_ns) / 1e9
+    return LateMajority(members, unproven, late_s, error, SECOND_SHARE * recovery.timeout_s + late_s)

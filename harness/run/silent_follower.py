@@ -8,7 +8,10 @@ is asked, and the limit grows by its answer. With Kafka's timer, and n1 as the l
     pause n2     a write succeeds after 30 s    that is the time in which it gives up
 
 A bug may also stall this cluster, and must not excuse itself. So the time is 0 if the follower's return does not end
-the wait, if the leader changes, or if no write succeeds within `ready_timeout_s`.
+the wait, if the leader changes, or if no write succeeds within `ready_timeout_s`. The time excuses a stall of reads
+only if reads have failed during the wait too.
+
+The follower is paused, cut off or killed, as in the run: a system may give up on a closed connection at once.
 """
 
 from __future__ import annotations
@@ -17,7 +20,9 @@ import asyncio
 import contextlib
 import functools
 import itertools
+from collections.abc import AsyncIterator, Container
 from pathlib import Path
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -25,21 +30,26 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import left_running, make_cluster
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.host import scratch
+from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.config import Config
+from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.facts import FollowerWait, RunRecord
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.design import design_of
+from splitbrain.nemesis.plan import grudges
+from splitbrain.nemesis.target import HEALTHY
 
 NOTICEABLE_S = 3.0  # every limit has room for a shorter wait
 ONSET_S = 1.0  # a system may still write for a moment, until it misses a heartbeat
-RETURN_S = 5.0  # for a follower to be heard again after its pause
+RETURN_S = 5.0  # for a follower to be heard again after its silence
+READ_PAUSE_S = 1.0
 #: A new cluster may need time before it relies on its followers, for example to choose a synchronous standby.
 SETTLE_S = 25.0
 OPERATIONS = 2_000  # enough that no write is repeated: a store may reject an element that it already has
@@ -58,42 +68,62 @@ _DECISIVE = (
 )
 
 
-def give_up_s(config: Config) -> float:
+Fault = Literal["pause", "partition", "kill"]
+
+
+def measure(config: Config, record: RunRecord) -> FollowerWait:
     """Return the time in which the system gives up on a follower; 0 if it does not wait, or waits for good.
 
     Raises:
-        SplitbrainError: the cluster did not start, or the user has interrupted it.
+        SplitbrainError: the system allows no such fault, the cluster did not start, or the user has interrupted it.
     """
-    system = system_of(config)
-    if system.adapter is None or "pause" in system.inapplicable_faults:
-        return 0.0
-    key, known_s = repr([getattr(config, name) for name in _DECISIVE]), _known_times_s()
-    if key not in known_s:
+    fault = _fault_like_those_of(record, system_of(config).inapplicable_faults)
+    key, known = repr([fault, *(getattr(config, name) for name in _DECISIVE)]), _known_waits()
+    if key not in known:
         load = replace(config, time_limit_s=1, rate_hz=OPERATIONS, scenario=None)
         calm = replace(load, faults=(), fault_length_s=None, liveness=False, bare_majorities=False)
-        known_s[key] = round(_measure(plans.draw(calm, 0)), 1)
-    return known_s[key]
+        known[key] = _measure(plans.draw(calm, 0), fault)
+    return known[key]
+
+
+def _fault_like_those_of(record: RunRecord, inapplicable: Container[str]) -> Fault:
+    """Return a fault that the system allows, by preference one that has silenced a node in this run."""
+    impacts = [fault.impact for fault in record.faults if fault.impact is not None]
+    was_injected: dict[Fault, bool] = {
+        "pause": any(impact.paused for impact in impacts),
+        "partition": any(rule.blocked for impact in impacts for rule in impact.rules.links.values()),
+        "kill": any(impact.killed for impact in impacts),
+    }
+    allowed = [fault for fault in was_injected if fault not in inapplicable]
+    if not allowed:
+        raise SetupError(
+            "the adapter allows no pause, partition or kill; add `stall_bound_s = SECONDS` to it"
+        )
+    return max(allowed, key=was_injected.__getitem__)
 
 
 @once_per_command
-def _known_times_s() -> dict[str, float]:
+def _known_waits() -> dict[str, FollowerWait]:
     return {}
 
 
-def _measure(plan: Plan) -> float:
+def _measure(plan: Plan, fault: Fault) -> FollowerWait:
     with scratch.temporary("follower") as directory, left_running.deferred(is_on=False):
         run_dir = store.create(Path(directory), plan)
         cluster = make_cluster(plan, resolve(plan.config).system, run_dir)
         assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
         with store.under_way(run_dir), interruptible(cluster.interrupt):
-            return cluster.run(_Measurement(plan, cluster).perform)
+            measurement = _Measurement(plan, cluster, fault)
+            return FollowerWait(round(cluster.run(measurement.perform), 1), measurement.has_failed_reads)
 
 
 class _Measurement:
     """The steps of the module's example, on one cluster."""
 
-    def __init__(self, plan: Plan, cluster: RealCluster) -> None:
-        self._config, self._cluster = plan.config, cluster
+    def __init__(self, plan: Plan, cluster: RealCluster, fault: Fault) -> None:
+        self.has_failed_reads = False  # while a follower was silent
+        self._config, self._cluster, self._fault = plan.config, cluster, fault
+        self._reads = [op for op in plan.ops if op.is_read]
         self._components = resolve(plan.config)
         self._limit_s = cluster.machines.service.ready_timeout_s
         writes = [op for op in plan.ops if op.is_unconditional_write]
@@ -127,17 +157,43 @@ class _Measurement:
         return None if design.is_leaderless else await self._cluster.leader()
 
     async def _write_without_s(self, follower: str, limit_s: float, leader: str | None) -> float | None:
-        """Pause a follower, and return the time until a write succeeds; None if none does under this leader."""
-        await self._cluster.pause(follower)
-        try:
+        """Silence a follower, and return the time until a write succeeds; None if none does under this leader."""
+        async with self._silence(follower):
             # Some systems notice the silence only when the follower fails to acknowledge a write.
             await asyncio.gather(self._write_s(ONSET_S, silent=follower), asyncio.sleep(ONSET_S))
-            time_s = await self._write_s(limit_s, silent=follower)
+            reader = asyncio.create_task(self._read_until_failure(silent=follower))
+            try:
+                time_s = await self._write_s(limit_s, silent=follower)
+            finally:
+                await cancel(reader)
             if time_s is None or await self._leader() != leader:
                 return None
             return ONSET_S + time_s
-        finally:
-            await self._cluster.resume(follower)
+
+    @contextlib.asynccontextmanager
+    async def _silence(self, follower: str) -> AsyncIterator[None]:
+        cluster = self._cluster
+        async with contextlib.AsyncExitStack() as heals:
+            if self._fault == "pause":
+                await cluster.pause(follower)
+                heals.push_async_callback(cluster.resume, follower)
+            elif self._fault == "partition":
+                others = [node for node in cluster.nodes if node != follower]
+                await cluster.set_network(grudges.to_ruleset(grudges.complete([[follower], others])))
+                heals.push_async_callback(cluster.set_network, HEALTHY)
+            else:
+                await cluster.kill(follower)
+                heals.push_async_callback(cluster.recover)
+                heals.push_async_callback(cluster.start, follower)
+            yield
+
+    async def _read_until_failure(self, silent: str) -> None:
+        nodes = tuple(node for node in self._cluster.client_nodes if node != silent)
+        for read in itertools.cycle(self._reads):
+            await asyncio.sleep(READ_PAUSE_S)
+            if await write_probe.probe([read], functools.partial(self._connect, nodes), 0.0) is not None:
+                self.has_failed_reads = True
+                return
 
     async def _write_s(self, limit_s: float, silent: str = "") -> float | None:
         """Return the time until a write succeeds at a node other than the silent one; None after the limit."""

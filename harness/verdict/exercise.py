@@ -92,6 +92,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         longest_outage: see `harness.verdict.outages`. `longest_outage_s` counts only complete outages under load.
         searched_s: the part of `load_s` in runs whose `longest_outage` is known.
         guess: the checks that a guess of the system's design has switched off (`harness.verdict.design`).
+        follower_wait_s: the measured wait for a silent follower, if a verdict has depended on it.
         judged_writes, backed_writes: see `harness.record.quorums.Quorums`.
         harmless_proofs, proofs_s: by kind of suspicion, the proofs that showed nothing; and the time of all proofs.
         gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
@@ -149,6 +150,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     searched_s: float = 0.0
     backgrounds: dict[str, int] = {}
     guess: str = ""
+    follower_wait_s: float = 0.0
 
     def __post_init__(self) -> None:
         fields = (
@@ -197,6 +199,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         outages = filter(None, (self.longest_outage, other.longest_outage))
         return Exercise(
             longest_outage=max(outages, key=lambda outage: (outage.seconds, outage.seed or 0), default=None),
+            follower_wait_s=max(self.follower_wait_s, other.follower_wait_s),
             guess=self.guess or other.guess,
             searched_s=self.searched_s + other.searched_s,
             longest_stall=max(stalls, key=lambda stall: (stall.seconds, stall.seed or 0), default=None),

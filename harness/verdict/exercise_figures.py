@@ -143,6 +143,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         leader_hits=sum(fault.hit_leader and not fault.is_unaimed for fault in record.faults),
         excused_exits=count_excused(record.exits).total(),
         has_unexpected_election=has_unexpected_election,
+        follower_wait_s=record.follower_wait.seconds,
         judged_writes=record.facts.quorums.writes,
         backed_writes=record.facts.quorums.backed_writes,
         sites=record.sites,

@@ -177,7 +177,7 @@ class Outages:
         if periods and unjudged_s <= UNJUDGED_SHARE_MAX * outage.seconds:
             # The periods before and after its fault may differ in their bounds.
             period = max(periods, key=lambda period: _overlap_ns(wait, period.start_ns, period.end_ns))
-            bound = search.bound_at(period, wait.from_ns)
+            bound = search.bound_at(period, wait.kind, wait.from_ns, wait.to_ns)
             if bound.seconds is not None and outage.seconds <= bound.seconds:
                 return replace(outage, bound_s=bound.seconds, give_up_s=bound.give_up_s)
             if any(period.is_disturbed for period in periods[1:]):

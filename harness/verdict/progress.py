@@ -71,7 +71,7 @@ def progress_of(run: FinishedRun) -> Progress:
 
 
 def has_stall_beside_silent_node(ops: Sequence[Op], config: Config, record: RunRecord) -> bool:
-    """Whether a stall exceeds a bound that would grow with `RunRecord.give_up_s`."""
+    """Whether a stall exceeds a bound that would grow with `RunRecord.follower_wait`."""
     stalls = Stalls(requests_of(ops, config, record), config, record).all()
     return any(stall.is_violation and stall.give_up_s is not None for stall in stalls)
 
@@ -322,6 +322,11 @@ def pass_lines(figures: Exercise) -> Iterator[str]:
     if stall is not None and _is_near_miss(stall) and not (outage and _is_part_of(stall, outage)):
         no_limit = "" if stall.bound_s else "; no limit applied"
         yield f"note: healthy nodes stalled too: {stall.summary()}{no_limit}"
+    if figures.follower_wait_s:
+        yield (
+            f"note: this passes only because the system waits {figures.follower_wait_s:g} s for a silent follower; "
+            "to forbid that, add `stall_bound_s = SECONDS` to the adapter"
+        )
     disruptions = []
     for kind, (text, noun) in _DISRUPTIONS.items():
         if count := figures.disruptions.get(kind):

@@ -24,8 +24,9 @@ Rules
        failing at every healthy node, because clients may be waiting for a node that is cut off.
     3. A node stalls only if every node served before the first fault, and a peer that does not lead serves meanwhile.
        A shard, whose keys no other node serves, never stalls, unless any majority was promised to serve.
-    4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away. While a
-       node is silent, it also allows for the time in which the system gives up on it (`harness.run.silent_follower`).
+    4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away.
+    5. Unless the bound is declared, it also allows for the time in which the system gives up on a silent follower, in
+       the case that was measured (`harness.run.silent_follower`): the leader stays, and the same requests wait.
        That happens only once: an update that succeeds after half of that time shows that it is over.
 """
 
@@ -186,6 +187,7 @@ class Stalls:
         self._requests = requests
         self._config = config
         self._record = record
+        self._leaderships = [] if self.design.is_leaderless else leaderships(record.events)
 
         # Time 0 is when the cluster was ready, so the time of the first event says how long its start took.
         startup_s = -record.events[0].at_s if record.events else 0.0
@@ -255,7 +257,6 @@ class Stalls:
         """Yield the stalls in which this healthy follower served no request, while another follower did (rule 3)."""
         successes_ns = sorted(request.end_ns for request in self._requests if request.served_by == node)
         failures = [request for request in self._requests if node in request.errors]
-        all_leaderships = [] if self.design.is_leaderless else leaderships(self._record.events)
         for stretch in stretches:
             periods = [period for period in stretch if node in period.nodes]
             if not periods:
@@ -267,7 +268,7 @@ class Stalls:
                 if stall is None:
                     continue
                 # In some systems only the leader serves. So a node is compared only with peers in the same role.
-                leaders = _leaders_during(stall, all_leaderships)
+                leaders = _leaders_during(stall, self._leaderships)
                 if node in leaders:
                     continue
                 # Report the stall only if another follower served a request from the first half of the series.
@@ -325,7 +326,7 @@ class Stalls:
             return None
 
         period = _period_at(periods, start_ns)
-        bound = self.bound_at(period, start_ns)
+        bound = self.bound_at(period, kind, start_ns, end_ns)
         stalled_nodes = nodes if kind == "node" else period.nodes
         return Stall(
             kind=kind,
@@ -338,24 +339,41 @@ class Stalls:
             seed=self._config.seed,
         )
 
-    def bound_at(self, period: Period, start_ns: int) -> Bound:
-        """Return the bound of a stall that begins at this time of a period (rule 4)."""
+    def bound_at(self, period: Period, kind: str, start_ns: int, end_ns: int) -> Bound:
+        """Return the bound of a stall of this kind that begins within a period (rules 4 and 5)."""
         if self.expectation.why_no_bound:
             return Bound(None)
         # The backoff that the period began with is partly used up by the time that the stall begins.
         elapsed_ns = max(0, start_ns - period.start_ns)
         backoff_ns = max(0, max(period.backoff_ns.values()) - elapsed_ns)
         bound_s = self._bound_s(backoff_ns / 1e9)
+        if not self._may_await_follower(period, kind, start_ns, end_ns):
+            return Bound(round(bound_s, 1))
+        wait = self._record.follower_wait
+        is_awaited = (kind == "update" or wait.blocks_reads) and not self._has_given_up(period, start_ns)
+        give_up_s = wait.seconds if is_awaited else 0.0
+        return Bound(round(bound_s + give_up_s, 1), give_up_s)
+
+    def _may_await_follower(self, period: Period, kind: str, start_ns: int, end_ns: int) -> bool:
+        """Return whether a node is silent, while the leader of the last successful update stays healthy and leads."""
         adapter = system_of(self._config).adapter
-        has_silent_node = len(period.nodes - period.leaving) < len(self._record.nodes)
-        if has_silent_node and adapter is not None and adapter.stall_bound_s is None:
-            give_up_s = 0.0 if self._has_given_up(period, start_ns) else self._record.give_up_s
-            return Bound(round(bound_s + give_up_s, 1), give_up_s)
-        return Bound(round(bound_s, 1))
+        if adapter is None or adapter.stall_bound_s is not None or kind == "node":
+            return False
+        if len(period.nodes - period.leaving) == len(self._record.nodes):
+            return False
+        updates = (request for request in self._requests if request.kind == "update" and request.served_by)
+        served_ns = max((update.end_ns for update in updates if update.end_ns <= start_ns), default=0)
+        leader = self._leader_at(served_ns)
+        return leader is None or (leader in period.nodes and leader == self._leader_at(end_ns))
+
+    def _leader_at(self, at_ns: int) -> str | None:
+        """Return the node that had last begun to lead by this time; None if none had."""
+        begun = [leadership for leadership in self._leaderships if leadership.start_s <= at_ns / 1e9]
+        return max(begun, key=attrgetter("start_s")).node if begun else None
 
     def _has_given_up(self, period: Period, by_ns: int) -> bool:
-        """Return whether the system has ceased to wait for the silent nodes of a period by this time (rule 4)."""
-        halfway_ns = period.start_ns + round(1e9 * self._record.give_up_s / 2)
+        """Return whether the system has ceased to wait for the silent nodes of a period by this time (rule 5)."""
+        halfway_ns = period.start_ns + round(1e9 * self._record.follower_wait.seconds / 2)
         for request in _started_between(self._requests, halfway_ns, by_ns):
             if request.kind == "update" and request.served_by and request.end_ns <= by_ns:
                 return True

@@ -110,6 +110,10 @@ class Unpausable(InSync):
     inapplicable_faults = MappingProxyType({"pause": "a watchdog kills a frozen process"})
 
 
+class Restartable(Unpausable):
+    persists_data = True  # the followers have none to lose
+
+
 class Bounded(InSync):
     stall_bound_s = 8
 

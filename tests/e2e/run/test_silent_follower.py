@@ -6,6 +6,8 @@ from unittest import mock
 
 import pytest
 
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.record.facts import FollowerWait, RunRecord
 from splitbrain.harness.run import silent_follower
 from tests.support import in_sync
 
@@ -37,31 +39,61 @@ def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_measures_that_a
     run, cli, tmp_path, monkeypatch
 ):
     with monkeypatch.context() as before_the_fix:
-        before_the_fix.setattr(silent_follower, "give_up_s", lambda _config: 0.0)
+        before_the_fix.setattr(silent_follower, "measure", lambda _config, _record: FollowerWait())
         assert run("InSync", *STALL).returncode == 1
     done = cli("replay", "store/latest/plan.json", "--tries", 1, cwd=tmp_path)
     assert done.returncode == 0, done
     assert re.search(r"with 1[56](\.\d)? s to give up", (tmp_path / "store/latest/report.txt").read_text())
+    assert "to forbid that, add `stall_bound_s = SECONDS`" in done.stdout
+
+
+@pytest.mark.parametrize("options", [pytest.param(STALL, marks=LONG), MAJORITIES])
+def test_a_declared_bound_is_final(run, options):
+    done = run("Bounded", *options)
+    assert done.returncode == 1, done
+    assert not silent_follower._known_waits()
+
+
+@pytest.mark.parametrize(
+    ("adapter", "fault"),
+    [
+        ("Unpausable", {"fault": "partition", "topology": "one", "nodes": ["n3"]}),
+        pytest.param("Restartable", {"fault": "kill", "aim": "named", "nodes": ["n3"]}, marks=LONG),
+        pytest.param("BlocksReads", PAUSE["fault"], marks=LONG),
+    ],
+)
+def test_the_wait_is_measured_with_the_fault_of_the_run(run, tmp_path, adapter, fault):
+    (tmp_path / "pause.json").write_text(json.dumps([PAUSE | {"fault": fault}]))
+    done = run(adapter, *STALL)
+    assert done.returncode == 0, done
+    (wait,) = silent_follower._known_waits().values()
+    assert wait.seconds >= 15
+    assert wait.blocks_reads == (adapter == "BlocksReads")
+
+
+def test_the_wait_is_unknown_if_the_system_allows_no_fault_that_measures_it():
+    with pytest.raises(SetupError, match="stall_bound_s"):
+        silent_follower._fault_like_those_of(RunRecord(), {"pause", "partition", "kill"})
 
 
 @LONG
 def test_a_bare_majority_may_wait_as_long(run):
     done = run("InSync", *MAJORITIES)
     assert done.returncode == 0, done
-    (give_up_s,) = silent_follower._known_times_s().values()
-    assert give_up_s >= 15
+    (wait,) = silent_follower._known_waits().values()
+    assert wait.seconds >= 15
 
 
 @LONG
 def test_a_wait_that_begins_late_is_measured_too(run):
     done = run("NoticesLate", *STALL)
     assert done.returncode == 0, done
-    (give_up_s,) = silent_follower._known_times_s().values()
-    assert give_up_s >= 15
+    (wait,) = silent_follower._known_waits().values()
+    assert wait.seconds >= 15
 
 
 def test_a_pass_measures_nothing(run, monkeypatch):
-    monkeypatch.setattr(silent_follower, "give_up_s", mock.Mock(side_effect=AssertionError))
+    monkeypatch.setattr(silent_follower, "measure", mock.Mock(side_effect=AssertionError))
     assert run("InSync", "--fault", "none", "--time-limit", 2).returncode == 0
 
 

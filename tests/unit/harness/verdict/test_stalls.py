@@ -9,7 +9,7 @@ from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
+from splitbrain.harness.record.facts import FaultRecord, FollowerWait, Recovery, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.effect import spans_of
@@ -53,6 +53,7 @@ def progress(
     tries=lambda *_: True,
     lost_ns=None,
     give_up_s=0.0,
+    blocks_reads=True,
     recovery=None,
     **settings,
 ):
@@ -79,7 +80,7 @@ def progress(
         nodes=NODES,
         end_ns=40 * 10**9,
         lost_ns=lost_ns,
-        give_up_s=give_up_s,
+        follower_wait=FollowerWait(give_up_s, blocks_reads),
         recovery=recovery,
         events=sorted([NodeEvent(0, "n1", "leader"), *events], key=lambda event: event.at_s),
         stored_facts={"first_leaders": {"n1": 1}},
@@ -148,6 +149,19 @@ def test_the_wait_for_a_follower_excuses_a_stall_only_while_one_is_silent(inject
 
 def test_the_wait_for_a_follower_excuses_no_stall_after_the_system_has_given_up():
     assert anomalies(progress(outage, (14, 35, KILL), give_up_s=5)) == ["updates stall"]
+
+
+def test_a_wait_of_writes_excuses_no_stall_of_reads():
+    assert anomalies(progress(outage, (19, 35, KILL), give_up_s=5, blocks_reads=False)) == ["reads stall"]
+
+
+@pytest.mark.parametrize(
+    ("silent", "elections"),
+    [("n1", []), ("n1", [NodeEvent(21, "n2", "leader")]), ("n3", [NodeEvent(21, "n2", "leader")])],
+)
+def test_the_wait_for_a_follower_excuses_no_stall_of_a_new_leader(silent, elections):
+    kill = faults.Kill(aim="named", nodes=(silent,))
+    assert anomalies(progress(outage, (20, 35, kill), events=elections, give_up_s=5)) == ["updates stall"]
 
 
 def test_a_node_that_may_have_left_does_not_count():
