@@ -21,15 +21,10 @@ from splitbrain.nemesis.plan.faults import (
     Stop,
     wants_leader,
 )
+from splitbrain.nemesis.plan.kinds import KINDS
 from splitbrain.nemesis.target import MemberTraits
 
 _ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)
-_TOTAL_OUTAGES = ("kill-all", "basic-restart")
-#: A run with only one of these kinds always has a node that works.
-_PARTIAL_OUTAGES = (
-    "kill-leader", "kill-new-leader", "kill-minority", "kill-bridge", "rolling-restart", "succession-restart",
-    "succession-lease",
-)  # fmt: skip
 
 
 def without_leader(events: Sequence[FaultEvent]) -> Plan:
@@ -88,12 +83,13 @@ def without_total_outage(events: Sequence[FaultEvent], nodes: Sequence[str], sur
         FaultError: a kind of fault is a total outage by definition.
     """
     kinds = {event.kind for event in events if isinstance(event.fault, _ENDS_PROCESSES)}
-    if total := sorted(kinds.intersection(_TOTAL_OUTAGES)):
+    kills = {name: KINDS[name].kills if name in KINDS else "any" for name in kinds}
+    if total := sorted(name for name in kinds if kills[name] == "all"):
         raise FaultError(
             f"fault {total[0]!r} kills all nodes, but the adapter sets total_outage_needs_operator; use the fault "
             "kill, or define `recover_from_total_outage`"
         )
-    if len(kinds) == 1 and kinds.issubset(_PARTIAL_OUTAGES):
+    if list(kills.values()) == ["some"]:
         return tuple(events)
     return tuple(filter(None, (_sparing(event, nodes, survivor) for event in events)))
 

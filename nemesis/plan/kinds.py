@@ -204,6 +204,9 @@ class FaultKind:
             Maelstrom nodes report no elections, so `draw` is the substitute there.
         scales_with_restarts: whether `draw_steps` gets the restart time in place of the failover time.
         has_absent_node: whether `draw_steps` keeps the first of its nodes away. Other scripts then do without it.
+        degrades_links: whether its faults make links slow or unreliable, and can be aimed at any link.
+        is_mild: whether a system keeps serving under it, and so needs no time to recover.
+        kills: "all" if it kills all nodes at once by definition, and "some" if a run with only this kind never does.
     """
 
     name: str
@@ -228,6 +231,9 @@ class FaultKind:
     draw_steps: failovers.DrawSteps | None = None
     scales_with_restarts: bool = False
     has_absent_node: bool = False
+    degrades_links: bool = False
+    is_mild: bool = False
+    kills: Literal["any", "some", "all"] = "any"
 
     @property
     def base_name(self) -> str:
@@ -283,6 +289,10 @@ def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
 def default_kinds(nodes: Nodes) -> tuple[str, ...]:
     """Return the default kinds of fault, without those that need more nodes."""
     return tuple(name for name in DEFAULT_MIX if FAULTS[name].nodes_min <= len(nodes))
+
+
+def _link_kind(name: str, summary: str, draw: DrawFaults, *, is_mild: bool = False) -> FaultKind:
+    return FaultKind(name, summary, draw, nodes_min=2, degrades_links=True, is_mild=is_mild)
 
 
 def _partition_kind(name: str, summary: str, topology: Topology, nodes_min: int) -> FaultKind:
@@ -343,7 +353,7 @@ _GENERAL: tuple[FaultKind, ...] = (
         storm=Storm(cut_leader, LEADER_CHASE),
         nodes_min=2,
     ),
-    FaultKind("latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, nodes_min=2),
+    _link_kind("latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, is_mild=True),
     FaultKind(
         "kill",
         (
@@ -361,11 +371,11 @@ _GENERAL: tuple[FaultKind, ...] = (
         draw_pauses(PAUSE_AIMS),
         category="process",
     ),
-    FaultKind("loss", "5 to 40 % of messages are lost", draw_losses, nodes_min=2),
-    FaultKind("duplicate", "10 to 50 % of messages arrive twice", draw_duplicates, nodes_min=2),
-    FaultKind("reorder", "10 to 50 % of messages are reordered", draw_reorderings, nodes_min=2),
-    FaultKind("corrupt", "1 to 20 % of messages arrive damaged", draw_corruptions, nodes_min=2),
-    FaultKind("rate", "link bandwidth is limited to between 32 and 4000 kbit/s", draw_rates, nodes_min=2),
+    _link_kind("loss", "5 to 40 % of messages are lost", draw_losses),
+    _link_kind("duplicate", "10 to 50 % of messages arrive twice", draw_duplicates, is_mild=True),
+    _link_kind("reorder", "10 to 50 % of messages are reordered", draw_reorderings, is_mild=True),
+    _link_kind("corrupt", "1 to 20 % of messages arrive damaged", draw_corruptions),
+    _link_kind("rate", "link bandwidth is limited to between 32 and 4000 kbit/s", draw_rates),
     FaultKind(
         "clock",
         "wall clocks jump forward or backward, by between 10 ms and 5 min, and are later restored",
@@ -429,13 +439,13 @@ _PARTITIONS: tuple[FaultKind, ...] = (
 )
 
 _LINKS: tuple[FaultKind, ...] = (
-    FaultKind(
+    _link_kind(
         "jitter",
         "messages are delayed by 1 to 50 ms, with random jitter of up to 4 times that delay",
         draw_jitters,
-        nodes_min=2,
+        is_mild=True,
     ),
-    FaultKind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_loss_bursts, nodes_min=2),
+    _link_kind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_loss_bursts),
     FaultKind(
         "delay-then-cut",
         "the leader's messages are delayed by 10 to 250 ms; meanwhile a partition (usually one-way) "
@@ -451,6 +461,7 @@ _LINKS: tuple[FaultKind, ...] = (
         draw_distances,
         nodes_min=2,
         is_lasting=True,
+        is_mild=True,
     ),
     FaultKind(
         "stragglers",
@@ -458,23 +469,25 @@ _LINKS: tuple[FaultKind, ...] = (
         draw_stragglers,
         nodes_min=2,
         is_lasting=True,
+        is_mild=True,
     ),
-    FaultKind("reset", "0.5 to 50 % of messages cause a connection reset", draw_resets, nodes_min=2),
+    _link_kind("reset", "0.5 to 50 % of messages cause a connection reset", draw_resets),
 )
 
 _PROCESSES: tuple[FaultKind, ...] = (
     FaultKind(
         "kill-leader", "the current leader is killed; sometimes several times in a row", draw_kills(("leader",)),
-        draw_flap=draw_kills(("leader",)), category="process",
+        draw_flap=draw_kills(("leader",)), category="process", kills="some",
     ),
     FaultKind(
         "kill-all", "all processes are killed at once; sometimes several times in a row", draw_kills(("all",)),
         storm=Storm(draw_kills(("all",)), QUICK_KILLS), draw_restarts=draw_quorum_restarts, category="process",
+        kills="all",
     ),
     FaultKind(
         "pause-leader", "the current leader is paused", draw_pauses(("leader",)), category="process"
     ),
-    FaultKind("slow", "processes run 2 to 50 times slower", draw_slow, category="process"),
+    FaultKind("slow", "processes run 2 to 50 times slower", draw_slow, category="process", is_mild=True),
     FaultKind(
         "crash",
         (
@@ -486,7 +499,7 @@ _PROCESSES: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "kill-minority", "less than a third of the processes are killed", draw_kills(("minority-third",)),
-        category="process",
+        category="process", kills="some",
     ),
     FaultKind(
         "kill-primaries", (
@@ -584,7 +597,7 @@ _REACTIVE: tuple[FaultKind, ...] = (
     FaultKind(
         "kill-new-leader", "several leaders in a row are killed, each soon after its election",
         kill_trigger, nodes_min=3, category="process",
-        draw_trigger=_triggers("leader", (2, 5), (150, 2_000)),
+        draw_trigger=_triggers("leader", (2, 5), (150, 2_000)), kills="some",
     ),
     FaultKind(
         "kill-in-snapshot", "a follower is killed while it receives a snapshot",
@@ -610,11 +623,12 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
         "succession", "each new leader is cut off until the next one is elected", succession.cuts, "network",
         failovers.cuts,
     ),
-    _succession(
-        "succession-restart", (
-            "each new leader is cut off; in most cases, all other nodes are restarted too"
+    replace(
+        _succession(
+            "succession-restart", "each new leader is cut off; in most cases, all other nodes are restarted too",
+            succession.restarts, "process", failovers.restarts,
         ),
-        succession.restarts, "process", failovers.restarts,
+        kills="some",
     ),
     _succession(
         "succession-unsynced", (
@@ -690,13 +704,15 @@ _SERVER_KINDS = (
     ),
     FaultKind(
         "rolling-restart", "one node after another is stopped gracefully and restarted", draw_rolling_restarts,
-        category="process", rolls=1,
+        category="process", rolls=1, kills="some",
     ),
     FaultKind(
         "lost-response", "10 to 40 % of what a node sends, also to clients, is replaced by a connection reset",
-        draw_lost_responses,
+        draw_lost_responses, degrades_links=True,
     ),
-    FaultKind("late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses),
+    FaultKind(
+        "late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses, degrades_links=True,
+    ),
     FaultKind(
         "succession-retry",
         "each new leader's responses to clients are dropped, and then a majority is restarted",
@@ -715,7 +731,7 @@ _SERVER_KINDS = (
     FaultKind(
         "succession-lease",
         "each new leader is cut off while it may hold a lease: after late renewals, or while the others restart",
-        draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases,
+        draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases, kills="some",
     ),
     FaultKind(
         "partition-moving", "a cut moves to each node that has just acknowledged a write or logged a line",
@@ -724,7 +740,7 @@ _SERVER_KINDS = (
     FaultKind(
         "kill-bridge", "the only node that connects two sides answers slowly, and restarts again and again",
         draw_kills(("one",)), nodes_min=3, category="process", draw_steps=contention.restarting_bridge,
-        scales_with_restarts=True,
+        scales_with_restarts=True, kills="some",
     ),
     FaultKind(
         "membership-interrupted", "changes of members overlap, go to a cut-off leader, or lose one of their parties",
@@ -755,7 +771,7 @@ _BASIC_KINDS = (
     ),
     FaultKind(
         "basic-restart", "all nodes are killed once, and restarted",
-        draw_kills(("all",)), category="process", draw_steps=basic_faults.restart,
+        draw_kills(("all",)), category="process", draw_steps=basic_faults.restart, kills="all",
     ),
     FaultKind(
         "basic-slow-disks", "syncs take longer than a round trip, first on the leader and then on all nodes",

@@ -42,7 +42,7 @@ def kinds_of(tasks: Sequence[FaultKind]) -> dict[str, FaultKind]:
         return {}
     kind = partial(FaultKind, draw=tasks[0].draw, category="process", scales_with_restarts=True)
     return {
-        name: kind(name, summary, draw_steps=partial(draw, tasks))
+        name: kind(name, summary, draw_steps=partial(draw, tasks), is_mild=name == NAME)
         for name, summary, draw in (
             (NAME, "the adapter's harmless faults run together, again and again", _draw_rounds),
             (

@@ -68,7 +68,7 @@ from splitbrain.nemesis.plan.faults import (
     wants_leader,
 )
 from splitbrain.nemesis.plan.kinds import FLAPS, KINDS, FaultKind, PartitionSeries, Series, kind
-from splitbrain.nemesis.plan.targeting import DEGRADATIONS, OUTAGES, Layout, aimed
+from splitbrain.nemesis.plan.targeting import OUTAGES, Layout, aimed
 from splitbrain.nemesis.plan.timing import (
     OUTAGE_LENGTHS_MS,
     SERVING_FACTOR,
@@ -563,7 +563,7 @@ class _ApplicationDrawer(_TimedDrawer):
 
     def _drawn_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Keep the faults of links brief and rare, since they come on top of the outages."""
-        if fault_kind.base_name not in DEGRADATIONS:
+        if not fault_kind.degrades_links:
             return super()._drawn_episodes(fault_kind, span_ms)
         length_ms = min(LINK_FAULT_MS, span_ms / 3)
         return self._fixed_episodes(fault_kind, length_ms, span_ms, gap_ms_min=self._timing.recovery_ms)

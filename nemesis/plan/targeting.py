@@ -34,12 +34,7 @@ from splitbrain.nemesis.target import CLIENTS
 
 #: The kinds that take a role out of service.
 OUTAGES = ("partition", "kill", "pause", "stop")
-#: The kinds that make links slow or unreliable.
-DEGRADATIONS = (
-    "latency", "jitter", "loss", "loss-bursts", "duplicate", "reorder", "corrupt", "rate", "reset",
-    "lost-response", "late-response",
-)  # fmt: skip
-LINK_KINDS = ("partition", *DEGRADATIONS)
+LINK_KINDS = ("partition", *(name for name, kind in KINDS.items() if kind.degrades_links))
 WHOLE_ROLE_PROBABILITY = 0.5  # that a fault hits all nodes of a role rather than one
 #: A third of the partitions are one-way ("mute"): the nodes still receive, but cannot send.
 _HEARINGS: tuple[Hearing, ...] = ("none", "none", "mute")
@@ -136,7 +131,7 @@ def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> Fau
     # Any other kind keeps its own draw functions, which see only the targets, as if those were the whole cluster.
     if not kind.targets:
         return kind
-    if len(targets) < kind.nodes_min and kind.base_name not in DEGRADATIONS:
+    if len(targets) < kind.nodes_min and not kind.degrades_links:
         raise FaultError(
             f"fault {kind.name!r} needs {kind.nodes_min} nodes, and may hit only {', '.join(targets)}; "
             "aim it at more nodes, or remove it"

@@ -113,11 +113,6 @@ class Timing(NamedTuple):
 
 def is_disruptive(kind: FaultKind) -> bool:
     """Whether a fault of this kind can make a system unavailable until it has recovered."""
-    is_degrading = kind.category == "clock" or kind.base_name in _DEGRADING
+    is_degrading = kind.category == "clock" or kind.is_mild
     # A kind with `only_with` just accompanies another kind, and one with `draw_windows` is armed throughout the run.
     return not is_degrading and kind.only_with is None and kind.draw_windows is None
-
-
-_DEGRADING = frozenset(
-    {"latency", "jitter", "distance", "duplicate", "reorder", "stragglers", "slow", "maintenance"}
-)
