@@ -140,8 +140,12 @@ def cut_off_end(plan: Plan, history: Sequence[Op], violation: Failure) -> Plan:
             return replace(plan, final=())
         plan = replace(plan, liveness=None, config=replace(plan.config, liveness=False))
     if is_after_load and plan.final:
-        # A failure inside the nodes, such as a crash, points to no key, so all final operations stay.
-        return plan if violation.inside else _cut_off_finals(plan, history, violation.index)
+        # A failure inside the nodes, or at the end of the run, points to no key, so all final operations stay.
+        return (
+            plan
+            if violation.inside or violation.index >= len(history)
+            else _cut_off_finals(plan, history, violation.index)
+        )
     # Operations may start later than planned, so cut by how many each worker had started, not by time.
     started = Counter(
         op.process % plan.config.concurrency
