@@ -103,6 +103,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
         revision: on unmodified servers, `REVISION` when the plan was drawn; 0 up to release 0.9.0.
         load_end_ms: when the deadline of a budget ended the load of the stored run, or None.
+        marks_final_reads: whether the run records where its final reads begin. Plans up to release 0.11.0 lack it.
     """
 
     version: int
@@ -135,6 +136,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     follows_acknowledgements: bool = False
     revision: int = 0
     load_end_ms: int | None = None
+    marks_final_reads: bool = False
 
     @property
     def probes_nodes(self) -> bool:
@@ -208,6 +210,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     if config.liveness:
         extended_ops, extended_final = liveness.extended_plan(config, workload, streams)
         final = [*final, *liveness.extra_final_ops(extended_final, final)]
+    if not (ops or extended_ops):
+        final = ()  # alone, they would pass without having tested anything
 
     try:
         # Maelstrom's timing supports only kinds by name: no compositions such as mix(A,B), and no targets (A:ROLE).
@@ -253,6 +257,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         has_deadlines=has_real_servers and waits_for_event,
         follows_acknowledgements=_follows_acknowledgements(config),
         revision=REVISION if has_real_servers else 0,
+        marks_final_reads=True,
     )
 
 

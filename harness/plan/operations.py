@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers import Op
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 #: Writes whose success does not depend on the state, unlike a cas or the acquisition of a lock.
@@ -75,3 +76,9 @@ class LivenessPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     needed: int
     bound_ms: int
     by_kind: bool = False
+
+
+def is_read(op: Op) -> bool:
+    """Return whether an invocation changes nothing."""
+    # The `PlannedOp` is built only to classify the operation, so its first two fields are placeholders.
+    return op.f in ("look", "watch", "poll", "assign") or PlannedOp(0, 0, op.f, op.key, op.value).is_read

@@ -285,6 +285,7 @@ class RunRecord:
         refusals: by the index of a completion, the error of each node that had refused its operation.
         answered_polls_s: when each real node answered the regular poll of its status.
         settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
+        final_index: the length of the history when the final reads began; None without them, or `marks_final_reads`.
         lost_ns: since when the connection to some host was lost; None if none was.
         follower_wait: 0 s unless the verdict has depended on it.
     """
@@ -329,6 +330,7 @@ class RunRecord:
     refusals: dict[int, dict[str, str]] = field(default_factory=dict)
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
     lost_ns: int | None = None
+    final_index: int | None = None
     follower_wait: FollowerWait = field(default_factory=FollowerWait)
 
     def add_problems(self, *messages: str, code: str) -> None:

@@ -166,6 +166,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
         rerun_command: the command that repeats a single run that did not pass.
         settings: unset if the run was given its plan, and up to release 0.9.0.
         design: see `harness.verdict.design.Design`; empty up to release 0.11.0.
+        final_index: see `harness.record.facts.RunRecord`.
     """
 
     valid: bool | Literal["unknown"]
@@ -199,6 +200,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     rerun_command: str | UnsetType = UNSET
     settings: StoredSettings | UnsetType = UNSET
     design: dict[str, Any] = {}
+    final_index: int | None = None
 
     @property
     def verdict(self) -> Validity:

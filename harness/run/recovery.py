@@ -286,6 +286,9 @@ class FinalPhase:
         plan = self._run.plan
         if not plan.final:
             return
+        record = self._run.record
+        if plan.marks_final_reads and record.final_index is None:  # they may be repeated after a restart
+            record.final_index = len(self._run.recorder.ops)
         final = self._final_ops()
         reads = (self._read_all(worker, ops) for worker, ops in by_worker(final, workers))
         self.lacks_reads = not all(await asyncio.gather(*reads))

@@ -152,7 +152,13 @@ def _run(
     history_violations = (
         ()
         if run.record.interrupted
-        else violations_of(ops, plan.config, configurations=configurations, anomaly=anomaly)
+        else violations_of(
+            ops,
+            plan.config,
+            configurations=configurations,
+            anomaly=anomaly,
+            final_index=run.record.final_index,
+        )
     )
     violations = (
         *history_violations,

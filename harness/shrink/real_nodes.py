@@ -75,7 +75,12 @@ class FailingRun:
 
         Without `like`, the kind is that of the main failure in `results`, or else any.
         """
-        violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
+        final_index = results.final_index if results is not None else None
+        violations = [
+            *violations_of(
+                ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX, final_index=final_index
+            )
+        ]
         if results is not None:
             # Add the failures that the run stored. Older releases stored no list, so theirs are reconstructed.
             stored = node_failures(results, ops) if results.failures is UNSET else results.failures

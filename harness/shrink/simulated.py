@@ -90,13 +90,18 @@ def shrink(
     *,
     history: Sequence[Op] = (),
     wanted: Signature | None = None,
+    final_index: int | None = None,
 ) -> Shrunk[Plan, Attempt] | None:
     """Shrink a plan, or return None if it does not fail.
 
-    With the `history` of an earlier run, the part of the plan after its violation is not run even once.
+    With the `history` and `final_index` of an earlier run, the part of the plan after its violation is never run.
     If the plan has several violations, the search keeps the `wanted` one, or else the first.
     """
-    known = violations_of(history, plan.config, configurations=STORED_CONFIGURATIONS_MAX) if history else ()
+    known = (
+        violations_of(history, plan.config, configurations=STORED_CONFIGURATIONS_MAX, final_index=final_index)
+        if history
+        else ()
+    )
     known = tuple(filter(wanted.names, known)) if wanted else known
     # First try the plan cut off at the known violation; if that passes, the whole plan with any violation.
     starts = [(edits.cut_off_end(plan, history, known[0]), known[0])] if known else []

@@ -94,7 +94,9 @@ def timeline(plan: Plan, wanted: Signature | None = None, *, has_logs: bool = Fa
     """Run a plan in the simulator, and return the timeline of the wanted failure, or else of its first."""
     observer = ClusterObserver(logs=has_logs)
     run = try_candidate(plan, prepare=observer.attach)
-    checks = check_workload(run.ops, resolve(plan.config))
+    checks = check_workload(
+        run.ops, resolve(plan.config), final_index=run.record.final_index if run.record else None
+    )
     proved = [check.failure for check in checks if check.failure is not None]
     proved += [other for check in checks if isinstance(check, ModelCheck) for other in check.other_failures]
     failures = sorted((*proved, *run.violations), key=lambda failure: not (wanted and wanted.names(failure)))
@@ -161,11 +163,18 @@ def _in_simulator(
     plan: Plan, seconds: float | None, stored: StoredRun | None, wanted: Signature | None
 ) -> Reduction | None:
     history: Sequence[Op] = ()
+    results = None
     if stored is not None and unpack.stored(stored.run_dir / files.HISTORY).exists():
         history = read_history(stored.run_dir / files.HISTORY).lines
+        results = find_results(stored.run_dir)
     default_s = SHRINK_MAELSTROM_S if plan.config.system.startswith(MAELSTROM) else SHRINK_S
     shrunk = simulated.shrink(
-        plan, Budget(seconds or default_s), stored.report if stored else None, history=history, wanted=wanted
+        plan,
+        Budget(seconds or default_s),
+        stored.report if stored else None,
+        history=history,
+        wanted=wanted,
+        final_index=results.final_index if results else None,
     )
     if shrunk is None or shrunk.run is None:
         return None

@@ -27,7 +27,7 @@ import msgspec
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
-from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.plan.operations import is_read
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.verdict import overload
 from splitbrain.harness.verdict.checks import Check
@@ -47,7 +47,6 @@ ANSWERS_MIN = 5  # in a run that changes the leader throughout
 LASTING_SHARE, LASTING_PART_SHARE = 0.7, 0.2  # of the load, for a lasting fault and for each of its parts
 FAULTS_NAMED = 5  # in the message about an outage
 _LOOK_AT_LOGS = "look for its cause in the clients' errors and the nodes' logs"
-OTHER_READS = ("look", "watch", "poll", "assign")  # count as reads, beside those of `PlannedOp.is_read`
 KIND_OPERATIONS_MIN = (
     20  # reads or writes are measured separately only if there are this many; gaps mislead otherwise
 )
@@ -106,12 +105,6 @@ def check_availability(
         problem = list(explain_too_few_answers(spans, ops, load_ns, record.faults))
     details = msgspec.to_builtins(figures)
     return Check(CHECK, "unknown" if problem else "valid", (*problem, *notes), details, code="unavailable")
-
-
-def is_read(op: Op) -> bool:
-    """Return whether an invocation changes nothing."""
-    # The `PlannedOp` is built only to classify the operation, so its first two fields are placeholders.
-    return op.f in OTHER_READS or PlannedOp(0, 0, op.f, op.key, op.value).is_read
 
 
 def last_successful_update(ops: Sequence[Op]) -> int | None:

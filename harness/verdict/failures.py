@@ -20,9 +20,8 @@ from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import Failure, names_anomaly
 from splitbrain.harness.verdict import judge
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.final_state import first_final_read, verdicts_by_anomaly
+from splitbrain.harness.verdict.final_state import load_end_of, verdicts_by_anomaly
 from splitbrain.harness.verdict.linearizable import (
-    actual_load_end_ns,
     checker_failure,
     failure_at,
     judge_run,
@@ -117,23 +116,33 @@ def evidence_of(failure: Failure) -> tuple[str, ...]:
 
 
 def violations_of(
-    ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX, anomaly: str = ""
+    ops: Sequence[Op],
+    config: Config,
+    *,
+    configurations: int = CONFIGURATIONS_MAX,
+    anomaly: str = "",
+    final_index: int | None = None,
 ) -> tuple[Failure, ...]:
     """Return the failures of the model, then those of each checker. The first one gives the run's signature.
 
-    With `anomaly`, the failures of each are those of that kind, if it has any.
+    With `anomaly`, the failures of each are those of that kind, if it has any. `final_index` is where the final reads
+    begin, if the run has recorded that.
     """
     components = resolve(config)
+    load_end = load_end_of(ops, config, final_index)
     failures: list[Failure] = []
     if components.model is not None:
-        load_end_ns = actual_load_end_ns(ops, int(config.time_limit_s * 1e9), config.recovery_s)
         failures += find_violations(
-            ops, components.model, configurations=configurations, load_end_ns=load_end_ns, anomaly=anomaly
+            ops,
+            components.model,
+            configurations=configurations,
+            load_end_ns=load_end.time_ns,
+            anomaly=anomaly,
         )
     for call in components.checkers:
         verdict, _ = judge_run(ops, call, detail="verdict")
         if verdict.valid == "invalid" and ops:
-            verdicts = verdicts_by_anomaly(ops, call, verdict, first_final_read(ops, config))
+            verdicts = verdicts_by_anomaly(ops, call, verdict, load_end.first_index)
             verdict = _with_anomaly(verdicts, anomaly)
             failure = checker_failure(ops, call.name, verdict)
             # One failure for each completion that reveals a violation (`verdict.at`), or else the general one.

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from typing import NamedTuple
 
 import msgspec
 
@@ -26,10 +27,11 @@ from splitbrain.checkers import Op, Verdict
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.verdict.words import DURING_LOAD, IN_FINAL_STATE
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan.operations import is_read
+from splitbrain.harness.record import legacy
 from splitbrain.harness.record.failure import UNCLASSIFIED
-from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.further import further_verdicts
-from splitbrain.harness.verdict.linearizable import actual_load_end_ns, judge_run
+from splitbrain.harness.verdict.linearizable import judge_run
 
 #: The checkers of transactions report dependency cycles, such as "T1 must come before T2, and T2 before T1". These are
 #: the names of the cycles that can arise when a read misses a committed write, whether that write is late or lost.
@@ -54,19 +56,27 @@ AMBIGUOUS = {
 }
 
 
-def first_final_read(ops: Sequence[Op], config: Config) -> int:
-    """Return the index at which the final reads of a run begin; the length of the history if it has none."""
-    load_end_ns = actual_load_end_ns(ops, int(config.time_limit_s * 1e9), config.recovery_s)
-    first = len(ops)
-    # Go back from the end of the history, until an operation is no read or belongs to the load.
-    for op in reversed(ops):
-        if not isinstance(op.process, int):
-            continue  # clients have numbers, so this event is a fault
-        if op.time_ns <= load_end_ns or not is_read(op):
-            break
-        if op.type == "invoke":
-            first = op.index
-    return first
+class LoadEnd(NamedTuple):
+    """Where the final reads of a history begin.
+
+    Attributes:
+        first_index: that of the first final read; the length of the history if there is none.
+        time_ns: reads that begin later are final.
+        time_limit_ns: that of the run, if the other two are guesses; else None.
+    """
+
+    first_index: int
+    time_ns: int
+    time_limit_ns: int | None = None
+
+
+def load_end_of(ops: Sequence[Op], config: Config, final_index: int | None) -> LoadEnd:
+    """Return the end of a run's load, given its `RunRecord.final_index`. Only without that is it guessed."""
+    if final_index is not None:
+        return LoadEnd(final_index, ops[final_index - 1].time_ns if final_index else -1)
+    limit_ns = int(config.time_limit_s * 1e9)
+    time_ns = legacy.guess_load_end_ns(ops, limit_ns, config.recovery_s)
+    return LoadEnd(legacy.guess_final_index(ops, time_ns), time_ns, limit_ns)
 
 
 def verdicts_by_anomaly(

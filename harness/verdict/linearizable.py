@@ -43,13 +43,9 @@ from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
 from splitbrain.harness.config.declarations import declared_mapping
 from splitbrain.harness.record.failure import Failure
-from splitbrain.harness.record.fault_events import event_id
-from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.checks import Check, unexamined
 from splitbrain.harness.verdict.guard import crashed
 from splitbrain.harness.verdict.signature import anomaly_of
-
-_CLOCK_SLACK_NS = 1_000  # timers are rounded to microseconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,28 +71,6 @@ class ModelAnomalies(NamedTuple):
     anomalies: list[Anomaly]
     torn: Verdict | None = None
     why_partial: str = ""
-
-
-def actual_load_end_ns(ops: Sequence[Op], limit_ns: int, recovery_s: float) -> int:
-    """Return the time after which reads are final: the time limit, or earlier if the load ended early.
-
-    A read is final if the recovery pause lies between it and the last update or heal.
-    """
-    later_faults: set[str | None] = set()
-    end = len(ops)
-    while end and not isinstance(ops[end - 1].process, int):
-        end -= 1
-        later_faults.add(event_id(ops[end].value))
-    later_faults.discard(None)
-    if later_faults and any(
-        not isinstance(op.process, int) and event_id(op.value) in later_faults for op in ops[:end]
-    ):
-        return limit_ns  # a fault outlasted all reads
-    last = next((op for op in reversed(ops[:end]) if op.f not in READS and not is_read(op)), None)
-    # Without a pause, only a heal separates the final reads from the load.
-    if last is None or (not recovery_s and isinstance(last.process, int)):
-        return limit_ns
-    return min(limit_ns, last.time_ns + round(recovery_s * 1e9) - _CLOCK_SLACK_NS)
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
@@ -160,11 +134,11 @@ def check_model(
     load_end_ns: int | None = None,
     strict: bool = False,
     fields: Sequence[str] = (),
-    recovery_s: float | None = None,
+    time_limit_ns: int | None = None,
 ) -> Check:
     """Check that the history is linearizable, and name the anomaly if it is not; see `find_anomalies`.
 
-    With `recovery_s`, `load_end_ns` is only the planned end of the load; see `actual_load_end_ns`.
+    `time_limit_ns` is that of a run whose `load_end_ns` is a guess; see `harness.verdict.final_state.LoadEnd`.
 
     Raises:
         HistoryError: the history does not fit the model, and `of_user` says that a user's test recorded it.
@@ -189,9 +163,6 @@ def check_model(
     # The history is invalid. Add hints at possible causes, then find and name the first violation.
     cause_hints = tuple(hints(History.of(ops), None))
     verdict = replace(verdict, notes=(*verdict.notes, *cause_hints))
-    planned_end_ns = load_end_ns
-    if load_end_ns is not None and recovery_s is not None:
-        load_end_ns = actual_load_end_ns(ops, load_end_ns, recovery_s)
     found = model_anomalies(ops, history or History.of(ops), model, verdict, CONFIGURATIONS_MAX, load_end_ns)
     anomalies, rest = (
         found.anomalies,
@@ -209,9 +180,9 @@ def check_model(
         )
     verdict, by_name = _proved_failures(found, verdict, ops, model, confirm)
     # Up to release 0.6.0, a final read before the time limit gave "stale read", which saved failures must still match.
-    if (lost := by_name.get(LOST_WRITE)) and planned_end_ns is not None:
+    if (lost := by_name.get(LOST_WRITE)) and time_limit_ns is not None:
         invocation = ops[_invocation(ops, lost.index)]
-        if invocation.f in READS and invocation.time_ns <= planned_end_ns:
+        if invocation.f in READS and invocation.time_ns <= time_limit_ns:
             by_name.setdefault(STALE_READ, replace(lost, anomaly=STALE_READ))
     failure, *others = by_name.values()
     other_names = {"other_anomalies": [other.anomaly for other in others]} if others else {}

@@ -19,10 +19,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers import Op
+from splitbrain.harness.plan.operations import is_read
 from splitbrain.harness.record.facts import Recovery, RunRecord
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.member_requests import RESPONSE
-from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.checks import Check
 
 if TYPE_CHECKING:

@@ -26,9 +26,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan.operations import is_read
 from splitbrain.harness.record.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.record.stall import Outage, Stall
-from splitbrain.harness.verdict.availability import LONG_NS, is_read
+from splitbrain.harness.verdict.availability import LONG_NS
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.healthy_majority import Doubt
 from splitbrain.harness.verdict.stalls import FAILURES_MIN, PAUSE_SHARE, Stalls, kind_of
@@ -135,11 +136,8 @@ class Outages:
             if fault.kind != BARE_MAJORITY or fault.started_ns is None or fault.requested_ms is None:
                 continue
             _, heal_ms = fault.requested_ms  # it is healed at the first success
-            if 10**6 * heal_ms - fault.started_ns >= LONG_NS:
-                outage = self._outage("update", fault.started_ns, 10**6 * heal_ms)
-                yield replace(
-                    outage, fault=fault.text, no_bound="only ready_timeout_s limits a bare majority"
-                )
+            outage = self._outage("update", fault.started_ns, 10**6 * heal_ms)
+            yield replace(outage, fault=fault.text, no_bound="only ready_timeout_s limits a bare majority")
 
     def _outage(self, kind: str, from_ns: int, to_ns: int) -> Outage:
         return Outage(
@@ -204,8 +202,9 @@ class Outages:
 def _unserved_groups(spans: Sequence[Span]) -> Iterator[tuple[list[Span], int | None]]:
     """Yield the failed or slow requests that began between two successes, with the time of the second, if any."""
     successes_ns = sorted(span.completed_ns for span in spans if span.outcome == "ok")
+    slow_ns = 1e9 * OUTAGE_S_MIN
     unserved = [
-        span for span in spans if span.outcome != "ok" or span.completed_ns - span.invoked_ns >= LONG_NS
+        span for span in spans if span.outcome != "ok" or span.completed_ns - span.invoked_ns >= slow_ns
     ]
     by_earlier_successes: dict[int, list[Span]] = defaultdict(list)
     for span in sorted(unserved, key=lambda span: span.invoked_ns):

@@ -16,11 +16,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers import Op
-from splitbrain.harness.plan.operations import keys_of
+from splitbrain.harness.plan.operations import is_read, keys_of
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import WORD, Failure
 from splitbrain.harness.record.replicas import EARLIER
-from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.findings import ReplicaBehind, ReplicasDiffer
 from splitbrain.harness.verdict.recovery import REMEDY

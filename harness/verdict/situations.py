@@ -12,10 +12,10 @@ from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.plan.operations import is_read
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RESPONSE
 from splitbrain.harness.record.node_events import RECEIVING, RESTORED, NodeEvent, leaderships
-from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.design import design_of
 from splitbrain.harness.verdict.effect import NEVER_NS
 from splitbrain.nemesis.plan.faults import ClockSkew, Latency, Loss, Membership, Partition

@@ -1,6 +1,7 @@
 """The check `stats`: every kind of operation must succeed at least once.
 
-A history in which every write failed is linearizable, but has tested nothing. So it is unknown.
+A history in which every write failed is linearizable, but has tested nothing. So it is unknown. So is a
+run in which only the final reads succeeded.
 """
 
 from __future__ import annotations
@@ -35,6 +36,10 @@ def stats_of(run: FinishedRun) -> Check:
     # The nodes' errors, and the system calls that the harness refused, may explain why a kind never did.
     load_ns = min(run.record.end_ns, round(1e9 * run.config.time_limit_s))
     note = lasting_fault_note(run.record.faults, load_ns)
+    load = [op for op in run.ops[: run.record.final_index] if isinstance(op.process, int)]
+    if load and not any(op.type == "ok" for op in load) and any(op.type == "ok" for op in run.ops):
+        required = load
+        note = "; ".join(filter(None, ["this does not count the final reads", note]))
     return check_operations(required, run.record.node_errors, possible_refusals(run.record.facts), note)
 
 

@@ -43,11 +43,13 @@ def signature_of(run_dir: Path) -> str:
         # With a user's model or a damaged file the violation stays unclassified.
         with contextlib.suppress(OSError, ValueError, KeyError, ConfigError):
             config = json.loads(read_json(run_dir / files.PLAN, "plan", PLAN_BYTES_MAX))["config"]
+            limit_ns = int(config["time_limit_s"] * 1e9)
             rechecked = check_model(
                 read_history(run_dir / files.HISTORY).lines,
                 model_by_name(linearizable.details["model"]),
                 confirm="none",
-                load_end_ns=int(config["time_limit_s"] * 1e9),
+                load_end_ns=limit_ns,
+                time_limit_ns=limit_ns,
             )
             if rechecked.valid == "invalid":
                 checks["linearizable"] = rechecked

@@ -20,7 +20,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.plan.components import Components
 from splitbrain.harness.verdict.checks import Check, merged, unexamined
-from splitbrain.harness.verdict.final_state import first_final_read, verdicts_by_anomaly
+from splitbrain.harness.verdict.final_state import LoadEnd, load_end_of, verdicts_by_anomaly
 from splitbrain.harness.verdict.guard import IS_MALFUNCTION, crashed, guarded
 from splitbrain.harness.verdict.linearizable import check_model, checker_failure, details, judge_run
 from splitbrain.harness.verdict.proofs import find_proof
@@ -32,17 +32,24 @@ CHECK = "workload"  # results have this name only after a mistake outside the mo
 
 
 def evaluate(run: FinishedRun) -> tuple[Check, ...]:
-    return check_workload(run.ops, run.components, confirm=run.confirm)
+    return check_workload(run.ops, run.components, confirm=run.confirm, final_index=run.record.final_index)
 
 
 def check_workload(
-    ops: Sequence[Op], components: Components, *, confirm: ConfirmationScope = "none"
+    ops: Sequence[Op],
+    components: Components,
+    *,
+    confirm: ConfirmationScope = "none",
+    final_index: int | None = None,
 ) -> tuple[Check, ...]:
     """Check the history against the workload's model and checkers. One that raises does not stop the others."""
     config = components.config
+    load_end = load_end_of(ops, config, final_index)
     checks = []
     if components.model is not None:
-        checks += guarded("linearizable", partial(_check_model, ops, components.model, config, confirm))
+        checks += guarded(
+            "linearizable", partial(_check_model, ops, components.model, config, confirm, load_end)
+        )
     for call in components.checkers:
         if call.name in components.requested:  # by the workload or the user
             check = check_with(
@@ -51,7 +58,7 @@ def check_workload(
                 confirm=confirm,
                 strict=config.strict,
                 fields=config.fields,
-                final_index=first_final_read(ops, config),
+                final_index=load_end.first_index,
             )
             checks.append(check)
         elif any(op.revision is not None for op in ops):  # the only unrequested checker is `revisions`
@@ -63,15 +70,17 @@ def check_workload(
     return tuple(checks)
 
 
-def _check_model(ops: Sequence[Op], model: Model, config: Config, confirm: ConfirmationScope) -> list[Check]:
+def _check_model(
+    ops: Sequence[Op], model: Model, config: Config, confirm: ConfirmationScope, load_end: LoadEnd
+) -> list[Check]:
     check = check_model(
         ops,
         model,
         confirm=confirm,
-        load_end_ns=int(config.time_limit_s * 1e9),
+        load_end_ns=load_end.time_ns,
         strict=config.strict,
         fields=config.fields,
-        recovery_s=config.recovery_s,
+        time_limit_ns=load_end.time_limit_ns,
     )
     return [_with_refusals(check, ops)]
 

@@ -28,8 +28,10 @@ def answer(f, key, value=None):
     if mode == "shards":  # the first two nodes each own half of the keys
         if address != [leader, *followers][sum(str(key).encode()) % 2]:
             return "not mine"
-        data[key] = value if f == "write" else data.get(key)
-        return [data[key]]
+        if f == "write":
+            is_awaited(followers[-1])  # the last node gets a copy
+            data[key] = value
+        return [data.get(key)]
     if address != leader:
         return "follower"
     if f == "read" and mode == "blocks reads" and any(map(is_awaited, followers)):

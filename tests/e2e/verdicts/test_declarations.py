@@ -23,8 +23,8 @@ def run(cli, tmp_path):
     return run
 
 
-def pause(folder, node):
-    event = {"id": "a", "start_ms": 1000, "stop_ms": 17_000}
+def pause(folder, node, start_ms=1000, stop_ms=17_000):
+    event = {"id": "a", "start_ms": start_ms, "stop_ms": stop_ms}
     fault = {"fault": "pause", "aim": "named", "nodes": [node]}
     (folder / "pause.json").write_text(json.dumps([event | {"fault": fault}]))
     return "--fault-plan", "pause.json"
@@ -61,6 +61,13 @@ def test_a_second_bug_does_not_excuse_the_first_if_the_design_is_declared(run, t
     else:
         test = ("--failover", 0.5, *pause(tmp_path, random.choice(["n2", "n3"])))
     assert run("NeedsAll", *test, *options, seed=seed).returncode == 1
+
+
+def test_a_slow_request_is_an_outage(run, tmp_path):
+    freeze = pause(tmp_path, "n1", stop_ms=2000)
+    done = run("Promising", *freeze, "--op-timeout", "5s", "--time-limit", 3, "--rate", 10)
+    assert done.returncode == 0, done
+    assert re.search(r"longest outage: no \w+ succeeded for (0\.[5-9]|1\.0) s", done.stdout), done.stdout
 
 
 def test_a_promise_of_a_majority_is_not_measured_as_a_fixed_primary(run):
