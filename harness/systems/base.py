@@ -363,6 +363,7 @@ class Driver(OldAttributeNames, ABC):
         option_values, survives, persists_data, serves_with_majority: as in `System`; sweeps on real servers use them.
         is_eventually_consistent, sweep_workloads, reuses_versions, atomic_scans: as in `System`.
         election_s: without an adapter, its longest election timeout; None unless any healthy majority must serve.
+        why_no_election_s: the reason for None, in words that follow "because".
         pages_scans: whether the workload's option `paged_scans` applies to it, and then waives `atomic_scans`.
         survives_total_outage: whether the cluster returns after all nodes were down, if need be by the adapter's step.
     """
@@ -391,6 +392,7 @@ class Driver(OldAttributeNames, ABC):
     is_eventually_consistent = reuses_versions = atomic_scans = pages_scans = False
     sweep_workloads: Sequence[str] = ()
     election_s: float | None = None
+    why_no_election_s = "the system holds no elections"
 
     @abstractmethod
     def client(

@@ -412,7 +412,7 @@ def _expectation_of(config: Config, record: RunRecord, design: Design) -> Expect
 
     if system.adapter is None:  # a built-in system
         if system.election_s is None:
-            return Expectation(is_majority_enough=False, why_no_bound="the system holds no elections")
+            return Expectation(is_majority_enough=False, why_no_bound=system.why_no_election_s)
         is_behind_balancer = config.via == "lb"  # clients connect through a load balancer
         return Expectation(is_majority_enough=not is_behind_balancer)
 

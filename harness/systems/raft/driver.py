@@ -65,12 +65,13 @@ class RaftDriver(Driver):
         self._user_options = dict(options or {})
         # The options of a node in the message-level simulation.
         self._options = options_with(simulated.SIM_OPTIONS, self._user_options)
-        # A full store refuses updates, and without these protocols a removed node deposes every leader.
-        if (
-            self._options.pre_vote
-            and self._options.check_quorum
-            and "state_bytes_max" not in self._user_options
-        ):
+        if not (self._options.pre_vote and self._options.check_quorum):
+            self.why_no_election_s = (
+                "without pre_vote or check_quorum, a removed node may depose every leader"
+            )
+        elif "state_bytes_max" in self._user_options:
+            self.why_no_election_s = "with state_bytes_max, a full store refuses updates"
+        else:
             self.election_s = self._options.election_timeout_us_max / 1e6
         self.service = RaftService(self._user_options)
         self.simulation = self.random_commands = self  # it is its own `SimDriver` and `RandomCommandDriver`

@@ -99,6 +99,7 @@ def probe(monkeypatch):
             ),
             recorder=SimpleNamespace(outcomes={("write", "ok"): 1}, ops=ops),
             cluster=SimpleNamespace(leader=leader),
+            design=SimpleNamespace(promises_majority=isinstance(adapter, Promising)),
         )
         sim_loop.run(majorities.probe_majorities(context, SimpleNamespace(problems=())), sim_loop.SimLoop())
         return check_recovery(context.record)[0]
@@ -140,6 +141,10 @@ def test_without_a_leader_a_node_is_blamed_only_if_the_others_serve(probe, nodes
 
 class Promising(System):
     serves_with_majority = True
+
+
+def test_a_promise_is_broken_if_no_majority_serves(probe):
+    assert probe({}, has_leader=False, needed=NODES, adapter=Promising()).valid == "invalid"
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.effect import spans_of
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.progress import Progress, pass_lines
+from splitbrain.harness.verdict.stalls import Stalls
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.impacts import resolve
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -330,3 +331,11 @@ def test_no_outage_is_claimed_only_after_a_search():
     searched, unsearched = Exercise(load_s=40, searched_s=40), Exercise(load_s=40)
     assert list(pass_lines(searched)) == ["longest outage: none of 0.1 s or more"]
     assert list(pass_lines(searched + unsearched)) == ["longest outage: not known"]
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("pre_vote", False), ("check_quorum", False), ("state_bytes_max", 9000)]
+)
+def test_the_raft_store_names_the_option_that_waives_its_limit(name, value):
+    search = Stalls([], Config(system_options={name: value}), RunRecord(nodes=NODES))
+    assert name in search.expectation.why_no_bound
