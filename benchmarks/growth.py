@@ -1,9 +1,11 @@
 """How the time and memory of `splitbrain check` grow with a history, for every built-in model and checker.
 
-    python benchmarks/growth.py [NAME ...] [--sizes 10000 100000] [--seconds 20] [--folder DIR]
+    python benchmarks/growth.py [NAME ...] [--sizes 10000 100000] [--seconds 20] [--folder DIR] [--porcupine BINARY]
 
 Each cell has the CPU seconds and the peak megabytes of the whole process, for a valid and an invalid history of
 `stores.py`. The latter includes the counterexample. The exit code is 1 if a verdict is wrong.
+With `--porcupine`, which is `porcupine.go` compiled, the set with results also gets our ratio to Porcupine's time. That
+splits the set by element too. Both times are then medians of five paired runs.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import tempfile
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 import sql_log
 import stores
@@ -26,6 +29,7 @@ from stores import Collection, Container, Counter, Lock, Log, Register, Transact
 from splitbrain.checkers import MODELS, encode_op
 from splitbrain.checkers.judge.catalogue import CHECKERS
 
+ROUNDS = 5
 READS_AND_WRITES = partial(Register, fs=("read", "write"))
 REVISIONS = partial(READS_AND_WRITES, has_revisions=True)
 FEW_REGISTERS = partial(Transactions, read="read", write="write", retires_keys=False)
@@ -88,6 +92,8 @@ ROWS |= {
     for scans in ("atomic-scans", "non-atomic-scans")
     for model in ("kv", "etcd-register")
 }
+SET_WITH_RESULTS = "--model set-with-results --initial []"
+ROWS[SET_WITH_RESULTS] = stores.Members
 #: Logs with one record for each statement; their size counts those.
 ROWS |= {f"--model {level}": level for level in ("serializable", "snapshot-isolation")}
 
@@ -113,9 +119,29 @@ def measure(row, size, verdict, options, folder):
     if not path.exists():
         with ProcessPoolExecutor(1) as pool:  # a child's peak memory starts at that of its parent
             pool.submit(write, path, row, size, verdict).result()
-    found = run([*SPLITBRAIN, "check", path, *row.split(), "--seconds", str(options.seconds)], by_exit_code)
+    command = [*SPLITBRAIN, "check", path, *row.split(), "--seconds", str(options.seconds)]
+    found = run(command, by_exit_code)
     remark = "" if found.verdict == verdict else " unknown" if found.verdict == "unknown" else " WRONG"
-    return f"{found.cpu_s:.1f} s, {found.megabytes:.0f} MB{remark}", remark == " WRONG"
+    cell = f"{found.cpu_s:.1f} s, {found.megabytes:.0f} MB{remark}"
+    if options.porcupine and row == SET_WITH_RESULTS:
+        cell += f", {beside_porcupine(command, path, verdict, options)}"
+    return cell, "WRONG" in cell
+
+
+def beside_porcupine(command, path, verdict, options):
+    ours_s, theirs_s = [], []
+    for _ in range(ROUNDS):
+        ours_s.append(run(command, by_exit_code).cpu_s)
+        theirs = run(
+            [options.porcupine, "set-with-results", "null"],
+            lambda code, output: "unknown" if code else output.strip(),
+            stdin=path,
+            seconds=options.seconds,
+        )
+        if theirs.verdict != verdict:
+            return "Porcupine has no verdict" if theirs.verdict == "unknown" else "Porcupine is WRONG"
+        theirs_s.append(theirs.cpu_s)
+    return f"{median(ours_s) / median(theirs_s):.2f} times Porcupine's {median(theirs_s):.2f} s"
 
 
 def main():
@@ -126,6 +152,7 @@ def main():
     parser.add_argument("--sizes", type=int, nargs="+", default=[10_000, 100_000], help="in operations")
     parser.add_argument("--seconds", type=int, default=20, help="the budget of each check")
     parser.add_argument("--folder", type=Path, help="keep the files here, and use those that are there")
+    parser.add_argument("--porcupine", metavar="BINARY")
     options = parser.parse_args()
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # else each run would compile the modules again
     if missing := missing_rows():

@@ -50,13 +50,15 @@ type input struct {
 type output struct {
 	unknown bool
 	refused bool
+	flag    bool
 	value   int
 	text    string
 
 	revision int
 }
 
-var silent bool // a read of null says nothing
+var silent bool    // a read of null says nothing
+var byElement bool // the argument is the key
 
 func stepRegister(state, in, out interface{}) (bool, interface{}) {
 	st, inp, o := state.(int), in.(input), out.(output)
@@ -100,6 +102,18 @@ func stepCounter(state, in, out interface{}) (bool, interface{}) {
 func stepAddAndGet(state, in, out interface{}) (bool, interface{}) {
 	after, o := state.(int)+in.(input).a, out.(output)
 	return o.unknown || o.value == after, after
+}
+
+// stepMember has the state of one element of a set: 1 if it is a member.
+func stepMember(state, in, out interface{}) (bool, interface{}) {
+	st, o := state.(int), out.(output)
+	switch in.(input).f {
+	case "add":
+		return o.unknown || o.flag == (st == 0), 1
+	case "remove":
+		return o.unknown || o.flag == (st == 1), 0
+	}
+	return o.unknown || o.flag == (st == 1), state
 }
 
 type revised struct{ value, revision int }
@@ -248,6 +262,9 @@ func text(raw json.RawMessage) string {
 
 func asked(l line) input {
 	in := input{f: l.F, key: string(l.Key)}
+	if byElement {
+		in.key = string(l.Value)
+	}
 	switch l.F {
 	case "cas", "put-if":
 		var pair []json.RawMessage
@@ -297,7 +314,7 @@ func events(lines iter.Seq[line]) []porcupine.Event {
 			continue
 		}
 		delete(open, process)
-		out := output{unknown: l.Type != "ok", revision: l.Revision}
+		out := output{unknown: l.Type != "ok", revision: l.Revision, flag: string(l.Value) == "true"}
 		if l.Type == "fail" && l.F == "cas" && l.Error == "mismatch" && !silent {
 			out = output{refused: true}
 		} else if l.Type == "fail" {
@@ -337,6 +354,7 @@ func main() {
 	}
 	name, initial := os.Args[1], os.Args[2]
 	silent = name == "register" || name == "cas-register"
+	byElement = name == "set-with-results"
 	start := number(json.RawMessage(initial))
 	model := porcupine.Model{
 		PartitionEvent: byKey,
@@ -351,6 +369,8 @@ func main() {
 		model.Init, model.Step = func() interface{} { return 0 }, stepCounter
 	} else if name == "add-and-get" {
 		model.Init, model.Step = func() interface{} { return 0 }, stepAddAndGet
+	} else if byElement {
+		model.Init, model.Step = func() interface{} { return 0 }, stepMember
 	} else if name == "revision-register" {
 		model.Init, model.Step = func() interface{} { return revised{nothing, 0} }, stepRevisions
 	} else if name == "ConditionalPuts" {

@@ -28,7 +28,7 @@ class Store:
     final_reads = ()
     revision = None
     clients = CLIENTS
-    timeout_share = TIMEOUT_SHARE
+    timeout_share = None  # instead of `TIMEOUT_SHARE`
 
     def __init__(self, size):
         self.period = max(1, size // WHOLE_READS)
@@ -263,6 +263,35 @@ class Collection(Store):
         return result[: len(result) // 2] + result[len(result) // 2 + 50 :]
 
 
+class Members(Store):
+    """A busy set of few elements, whose `add` and `remove` return whether they changed it."""
+
+    observers = ("contains",)
+    clients = 10
+    timeout_share = 0.01
+
+    def __init__(self, size):
+        super().__init__(size)
+        self.elements = set()
+
+    def request(self, rng, _number, _process):
+        f = rng.choice(("add", "remove", "contains"))
+        # Lost updates can explain almost any result, except for an element that nobody adds.
+        return f, None, rng.randrange(30 if f == "contains" else 20)
+
+    def apply(self, f, _key, value):
+        was_member = value in self.elements
+        if f == "add":
+            self.elements.add(value)
+            return not was_member
+        if f == "remove":
+            self.elements.discard(value)
+        return was_member
+
+    def wrong(self, _argument, result):
+        return not result
+
+
 class Container(Store):
     """A queue or a stack, which grows with the history."""
 
@@ -487,7 +516,8 @@ def lines(store, size, *, is_valid, seed=1):
         process = rng.choice(list(pending))
         f, key, value, *outcome = pending[process]
         is_update = f not in store.observers and f != "read"
-        share = store.timeout_share * (1 - LOST_SHARE if outcome else LOST_SHARE)
+        share = TIMEOUT_SHARE if store.timeout_share is None else store.timeout_share
+        share *= 1 - LOST_SHARE if outcome else LOST_SHARE
         times_out = is_update and rng.random() < share
         if not outcome and not times_out:
             pending[process] += perform(

@@ -6,8 +6,8 @@ Rules of this module
     2. ``jepsen-log`` is ``history.txt``, ``jepsen.log`` or console output. An event is a line with
        ``PROCESS<tab>:type<tab>:f<tab>value``, optionally followed by a tab and an error, and optionally preceded by
        the prefix of the logger `jepsen.util`. Other lines are skipped.
-    3. A file that ends inside an event is truncated, and the events before that one are read. A log without a final
-       newline may have lost the end of its last value, so its last line counts only if that value is certainly whole.
+    3. A file that ends inside an event is truncated, and the events before that one are read. The last line of a
+       log counts without a newline too, unless its value is missing or incomplete.
 """
 
 from __future__ import annotations
@@ -46,7 +46,6 @@ _VECTOR_EVENT = lazy_pattern(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:inv
 #: The fields of an event, in the order in which a log line or a vector has them.
 COLUMNS = ("process", "type", "f", "value", "error")
 #: The unquoted tokens of a value, which truncation could shorten without a syntax error.
-_WORDS = lazy_pattern(r"[^\s,;\"\[\](){}]+")
 
 
 def is_old_edn(text: str) -> bool:
@@ -171,13 +170,13 @@ def _suspect_line(text: str) -> int | None:
 
 def _truncation_note(source: str, count: int) -> str:
     return (
-        f"{source}: the last line has no newline and may be truncated, so only the "
+        f"{source}: the last line is truncated, so only the "
         f"{counted(count, 'complete line')} before it could be checked"
     )
 
 
 def _without_cut_line(text: str) -> str:
-    """Remove the last line if it may be truncated (rule 3); otherwise return the same object."""
+    """Remove the last line if it is truncated (rule 3); otherwise return the same object."""
     start = text.rfind("\n") + 1
     line, before = text[start:], text[:start]
     match = _LOG_LINE.search(line)
@@ -185,26 +184,16 @@ def _without_cut_line(text: str) -> str:
     if not line.strip() or (match is None and not re.match(r"\s*(?:\d+\s*(?::|$)|.*\bjepsen\.util\b)", line)):
         return text  # the line is no event
     rest = (match.group(5) or "") if match is not None else ""
-    return text if match is not None and _ends_whole(rest, before) else before
+    return text if match is not None and _has_value(rest) else before
 
 
-def _ends_whole(rest: str, before: str) -> bool:
-    """Whether the last value of a log, at the start of `rest`, is certainly complete.
-
-    It is if it is closed, or if its last token occurs in the text `before` it and is no prefix of a longer token there.
-    """
+def _has_value(rest: str) -> bool:
+    """Whether the rest of a line begins with a complete value."""
     try:
-        _, after = read_first(rest)
+        read_first(rest)
     except EdnError:
         return False
-    if after or rest[-1:] in {"]", ")", "}", '"'}:  # a truncated error text does no harm
-        return True
-    words = _WORDS.findall(rest)
-    if not words:
-        return False
-    last = words[-1]
-    known = set(_WORDS.findall(before))
-    return last in known and not any(word != last and word.startswith(last) for word in known)
+    return bool(rest.strip(" \t,"))
 
 
 def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:

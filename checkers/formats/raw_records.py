@@ -61,13 +61,6 @@ def _malformed(name: str, problem: str) -> HistoryError:
     )
 
 
-def _complete_lines(data: bytes, name: str) -> tuple[str, str]:
-    """Return the text up to the last newline, and a note if more follows."""
-    end = data.rfind(b"\n") + 1
-    note = f"{name}: the last line may be truncated, so it was not checked; end it with a newline if it is complete"
-    return text_of(data[:end], name), note if data[end:].strip() else ""
-
-
 def _nonblank_lines(text: str, truncation: str) -> RawRecords:
     lines = {number: line.rstrip("\r") for number, line in enumerate(text.split("\n"), 1) if line.strip()}
     numbers = list(lines)
@@ -75,7 +68,7 @@ def _nonblank_lines(text: str, truncation: str) -> RawRecords:
 
 
 def _split_text(data: bytes, name: str) -> RawRecords:
-    return _nonblank_lines(*_complete_lines(data, name))
+    return _nonblank_lines(text_of(data, name), "")
 
 
 def _split_json_lines(data: bytes, name: str) -> RawRecords:
@@ -112,10 +105,14 @@ def _split_edn(data: bytes, name: str) -> RawRecords:
 
 
 def _split_table(data: bytes, name: str) -> RawRecords:
-    text, truncation = _complete_lines(data, name)
+    text = text_of(data, name)
     separator = max(table.SEPARATORS, key=text.lstrip().partition("\n")[0].count)
-    rows = table.rows_of(io.StringIO(text, newline=""), separator, 0, name)
-    _, header = next(rows, (0, list[str]()))
+    rows = list(table.rows_of(io.StringIO(text, newline=""), separator, 0, name))
+    truncation = ""
+    if table.ends_in_cut_row(text, [row for _, row in rows]):
+        rows.pop()
+        truncation = f"{name}: the last row is truncated, so it was not checked"
+    header = rows.pop(0)[1] if rows else []
     if len(set(header)) < len(header):
         raise _malformed(name, f"the header names the column {max(header, key=header.count)!r} twice")
     records, numbers = [], []

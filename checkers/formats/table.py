@@ -43,6 +43,15 @@ def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> It
         raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None
 
 
+def ends_in_cut_row(text: str, rows: Sequence[Sequence[str]]) -> bool:
+    """Whether a table ends inside a row; a missing newline alone is no sign of that. `rows` begin with the header."""
+    if text.endswith("\n") or len(rows) < 2:
+        return False
+    has_open_quote = text.rpartition("\n")[2].count('"') % 2 == 1 and text.count('"') % 2 == 1
+    is_short = len(rows[-1]) < len(rows[0]) and len(rows[-1]) not in map(len, rows[:-1])
+    return has_open_quote or is_short
+
+
 def is_too_deep(cell: str) -> bool:
     """Whether a cell holds JSON that is nested beyond the limit."""
     is_nested = len(cell) > nesting.DEPTH_MAX and cell.lstrip()[:1] in ("[", "{")

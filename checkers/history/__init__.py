@@ -137,9 +137,11 @@ class AmbiguousHistoryError(HistoryError):
 
     Attributes:
         trials: the assumptions that were being tested, as `checkers.judge.trials.Trial`.
+        unused_fields: if the question is about a field of the file, all fields that the check has not used.
     """
 
     trials: Sequence[Any] = ()
+    unused_fields: Sequence[str] = ()
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):

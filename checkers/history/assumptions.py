@@ -85,6 +85,10 @@ NAMED_ASSUMPTIONS = {
 }
 
 
+#: The remedy for a layout that ``--field`` cannot describe.
+CONVERT_ADVICE = "--convert FILE.py:FUNCTION reads any other layout; see docs/convert.md"
+
+
 class Alternative(msgspec.Struct, frozen=True):
     """Another way to read or check a history, as the options that select it.
 
@@ -131,6 +135,7 @@ class Assumption(msgspec.Struct, frozen=True):
         is_advice: if true, an alternative that contradicts the verdict only adds a note. This is for alternatives that
             check a different guarantee.
         is_about_results: if true, it concerns what updates return, and cannot overturn a pass under a named model.
+        field: if the guess is that a field of the file does not matter, its name.
     """
 
     subject: str
@@ -141,11 +146,17 @@ class Assumption(msgspec.Struct, frozen=True):
     needs_one: bool = False
     is_advice: bool = False
     is_about_results: bool = False
+    field: str = ""
 
     @property
     def mappings(self) -> tuple[str, ...]:
         """The values of ``--field`` among the alternatives."""
         return tuple(field for item in self.alternatives for field in item.fields)
+
+
+def on_annotation(name: str) -> Assumption:
+    """Return the assumption that a field such as a latency does not matter, which cannot change a verdict."""
+    return Assumption(f'the field "{name}"', field=name)
 
 
 def by_fields(mappings: Iterable[str]) -> tuple[Alternative, ...]:

@@ -50,6 +50,7 @@ class Origin:
         locator: finds an event in the file, for messages.
         has_split_keys: whether values of the form ``[key, value]`` were split.
         lacks_start_times: whether the input has only completions, so that stale reads cannot be detected.
+        has_whole_operations: whether a record is an operation with both of its times, indexed by its position.
         depends_on_model: whether `read_for_model` could give other events.
         is_provisional: whether the input was read for a user-defined model that has yet to be observed.
         may_be_run: whether a splitbrain run may have written the input; see `recorded_events`.
@@ -63,6 +64,7 @@ class Origin:
     locator: Locator | None = None
     has_split_keys: bool = False
     lacks_start_times: bool = False
+    has_whole_operations: bool = False
     depends_on_model: bool = False
     is_provisional: bool = False
     may_be_run: bool = False

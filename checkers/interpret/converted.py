@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
@@ -96,6 +97,7 @@ def converted_history(
     lines = _events(items, _calls(items, is_timed=is_timed), is_timed=is_timed)
     clients = [fields.process for fields in items.fields]
     names_processes = None not in clients
+    has_whole_operations = any(type(fields) is not ConvertedEvent for fields in items.fields)
     items.fields.clear()  # `locate` keeps the rest
 
     def locate(index: int, _type: str) -> str:
@@ -114,6 +116,7 @@ def converted_history(
     history.names_processes = names_processes
     if may_have_statements(history.client_fs(), (), mapping):
         history.origin = Origin(locator=locate, clients=clients)
+    history.origin = dataclasses.replace(history.origin, has_whole_operations=has_whole_operations)
     return history
 
 

@@ -8,13 +8,11 @@ from collections.abc import Callable
 from splitbrain.checkers.formats.jepsen import is_log, is_old_edn
 from splitbrain.checkers.formats.plume import is_plume
 from splitbrain.checkers.history import (
-    HistoryError,
     NoHistoryError,
 )
-from splitbrain.checkers.history.assumptions import explained_field_options
+from splitbrain.checkers.history.assumptions import CONVERT_ADVICE
 from splitbrain.checkers.interpret import table
 from splitbrain.checkers.interpret.fields import FieldMapping
-from splitbrain.checkers.interpret.suggestions import CONVERT_ADVICE
 
 FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv", "plume")
 HEAD_BYTES = 65_536
@@ -48,12 +46,6 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
         raise NoHistoryError(
             f"{source}: the table has no header row (it begins with {first[:40]!r}); add a first row "
             "of column names, such as process,type,f,value"
-        )
-    suggested = table.suggest_columns(text)
-    if suggested:
-        raise HistoryError(
-            f"{source}: the table's column names are not recognized; map them with "
-            f"{explained_field_options(suggested)}; {CONVERT_ADVICE}"
         )
     if problem := table.missing_roles(text, mapping):
         raise NoHistoryError(f"{source}: {problem}; {CONVERT_ADVICE}")

@@ -6,7 +6,7 @@ The parameter `form` names a file format.
 Rules of this module
     1. A file is decompressed and decoded (`checkers.formats.unpack`), and its format is detected. A fast *scanner*
        (`checkers.interpret.scanning`) tries it first, and the *general reader* takes what that leaves.
-    2. `checkers.interpret.reading` then does what all formats need: it orders the events, fills in missing processes
+    2. `checkers.interpret.building` then does what all formats need: it orders the events, fills in missing processes
        and invocations, and moves keys out of values.
     3. Where a file can be read in two ways, the choice is returned in `History.assumptions`.
 """
@@ -39,15 +39,15 @@ from splitbrain.checkers.history import (
     Op,
     collector_paused,
 )
-from splitbrain.checkers.history.assumptions import VALID, Assumption, field_options
+from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, VALID, Assumption
 from splitbrain.checkers.interpret import etcd, readers, scanning
 from splitbrain.checkers.interpret.detection import FORMATS, HEAD_BYTES, detect_format, format_of_head
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
 from splitbrain.checkers.interpret.native import decode_line, events_of_run
 from splitbrain.checkers.interpret.order import ORDERS
-from splitbrain.checkers.interpret.reading import Reading, attach_parser
+from splitbrain.checkers.interpret.parsed_origin import attach_parser, parsed_history
+from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import VALUE_STORING, field_of
-from splitbrain.checkers.interpret.suggestions import CONVERT_ADVICE, suggest_missing
 
 __all__ = [
     "FORMATS",
@@ -255,7 +255,7 @@ def _scan(
             return None
         try:
             history = history_from(reading, source, order, mapping)
-        except HistoryError:  # the general reader has the values of all fields for its suggestions
+        except HistoryError:  # the general reader finds it again, with the values of all fields
             return None
     # No function for rereading is needed if interpretation has changed nothing.
     if history.fields or not (reading.regular and reading.is_as_recorded(uses_keys=True)):
@@ -332,7 +332,7 @@ def _read_report(
     with collector_paused():
         watched = records(watches, read_texts(watches, source))
         reading = etcd.read_report(records(files, texts), watched, source, mapping.ignored)
-        return reading.history(source, "auto", mapping)
+        return parsed_history(reading, source, "auto", mapping)
 
 
 def unreadable(source: str, error: OSError) -> Exception:
@@ -394,19 +394,16 @@ def _parse(
 
 
 def history_from(reading: Reading, source: str, order: str, mapping: FieldMapping) -> History:
-    """Build the history. If it lacks its processes or values, the error suggests the fields that may hold them."""
+    """Build the history, and reject it if it lacks its values."""
     try:
-        history = reading.history(source, order, mapping)
+        history = parsed_history(reading, source, order, mapping)
         is_final = not history.origin.is_provisional  # a user's model may yet ask for other fields
         if mapping.terms is None or (
             is_final and history.assumptions and all(op.value is None for op in history.samples)
         ):
             _expect_values(history, source)
     except HistoryError as error:
-        suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)
-        if not suggested:
-            raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
-        raise HistoryError(f"{error}, or map the file's fields with {field_options(suggested)}") from None
+        raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
     return history
 
 
@@ -424,7 +421,8 @@ def _expect_values(history: History, source: str) -> None:
             return
         has_writes = has_writes or is_write
     if has_writes:
+        unused = ", ".join(assumption.field for assumption in history.assumptions if assumption.field)
         raise HistoryError(
-            f"{source}: the history has writes, but no line has a field named value; store the values "
-            "written and read in a field with that name"
+            f"{source}: the history has writes, but no line has a field named value (unused fields: "
+            f"{unused or 'none'}); store the values written and read in a field with that name"
         )

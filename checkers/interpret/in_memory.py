@@ -28,7 +28,8 @@ from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_o
 from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
 from splitbrain.checkers.interpret.files import convert_texts, parse_history
 from splitbrain.checkers.interpret.joining import read_joined
-from splitbrain.checkers.interpret.reading import Metadata, ParsedOrigin, Reading
+from splitbrain.checkers.interpret.parsed_origin import ParsedOrigin, parsed_history
+from splitbrain.checkers.interpret.reading import Metadata, Reading
 
 Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | Iterable[str | Path] | IO[Any]
 """The inputs of `history_of`."""
@@ -111,7 +112,7 @@ def interpreted(history: History) -> History:
             is_native=True,
         ),
     )
-    result = reading.history(history.source, "lines", FieldMapping(ignored=history.ignored))
+    result = parsed_history(reading, history.source, "lines", FieldMapping(ignored=history.ignored))
     # Return a copy of the original, with the interpreted events, and the notes and assumptions of both.
     merged = history.with_lines(result.lines)
     merged.notes = (*history.notes, *result.notes)

@@ -15,7 +15,11 @@ from typing import Any
 from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
 from splitbrain.checkers.formats.positions import Position
 from splitbrain.checkers.history import HistoryError, Op
-from splitbrain.checkers.history.assumptions import EITHER, Assumption, explained_field_options
+from splitbrain.checkers.history.assumptions import (
+    CONVERT_ADVICE,
+    EITHER,
+    Assumption,
+)
 from splitbrain.checkers.interpret.event_lists import as_operations, name_completions
 from splitbrain.checkers.interpret.fields import FieldMapping, leaves
 from splitbrain.checkers.interpret.fields.extras import column_for
@@ -31,7 +35,6 @@ from splitbrain.checkers.interpret.records import (
     with_normal_names,
 )
 from splitbrain.checkers.interpret.spans import is_span, read_spans
-from splitbrain.checkers.interpret.suggestions import CONVERT_ADVICE, suggest_layout
 
 
 def read_parsed(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
@@ -63,13 +66,7 @@ def _read_records(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading
         name_completions(fields)
         return read_events(parsed._replace(records=fields), source, mapping)
     except HistoryError as error:
-        suggested = suggest_layout(records)
-        if not suggested:
-            raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
-        options = explained_field_options(suggested)
-        raise HistoryError(
-            f"{error}; or map the file's fields and values with {options}; {CONVERT_ADVICE}"
-        ) from None
+        raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
 
 
 def with_header(reading: Reading, header: Header) -> Reading:

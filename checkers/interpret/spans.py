@@ -82,9 +82,9 @@ from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, may_have_s
 
 CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
 #: Names of the field that states an operation's outcome.
-_STATUS_FIELDS = ("status", "outcome", "success", "type")
+STATUS_FIELDS = ("status", "outcome", "success", "type")
 _STANDARD_FIELDS = FIELDS.union(
-    ("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATUS_FIELDS, OLD, NEW
+    ("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, STATUS_FIELDS, OLD, NEW
 )
 #: Recorders write these statuses even after a timeout, so together with an error they leave the outcome unknown.
 _VAGUE_FAILURES = frozenset({"failed", "failure", "false"})
@@ -105,7 +105,7 @@ _OLD_PATHS, _NEW_PATHS = _paths(REQUESTS, OLD), _paths(REQUESTS, NEW)
 _ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
 _ERROR_PATHS = _paths(RESPONSES, ERRORS)
 #: The names of the fields whose values a reader interprets, rather than copying them into events.
-INTERPRETED_NAMES = frozenset((*NAMES, *_STATUS_FIELDS, *ERRORS))
+INTERPRETED_NAMES = frozenset((*NAMES, *STATUS_FIELDS, *ERRORS))
 
 
 class Span(NamedTuple):
@@ -534,7 +534,7 @@ def _take_outcome(fields: dict[str, Any], where: Position) -> tuple[OpType, str 
 
 def _states_failure(fields: Mapping[str, Any]) -> bool:
     """Whether a status says ``fail`` or ``info`` explicitly, so that the text of the error cannot override it."""
-    states = {field_of(fields[name]) for name in _STATUS_FIELDS if name in fields} - {
+    states = {field_of(fields[name]) for name in STATUS_FIELDS if name in fields} - {
         "error",
         "exception",
         "false",
@@ -553,7 +553,7 @@ def _take_status(fields: dict[str, Any], where: Position) -> str:
     Raises:
         HistoryError: the status is not a known outcome.
     """
-    for name in _STATUS_FIELDS:
+    for name in STATUS_FIELDS:
         status = fields.get(name)
         if status is None:
             continue
@@ -644,7 +644,7 @@ def assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]
 
 def has_statuses(rows: Sequence[Mapping[str, Any]]) -> bool:
     """Whether the records state their outcomes, rather than only having an error or none."""
-    return any(field_of(str(row[name])) in OUTCOMES for row in rows for name in _STATUS_FIELDS if name in row)
+    return any(field_of(str(row[name])) in OUTCOMES for row in rows for name in STATUS_FIELDS if name in row)
 
 
 def recorded_client(row: Mapping[str, Any]) -> Any:

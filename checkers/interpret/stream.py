@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import READS, AmbiguousHistoryError, HistoryError, Op
-from splitbrain.checkers.history.assumptions import Assumption, field_options
+from splitbrain.checkers.history.assumptions import Assumption, field_options, on_annotation
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.clients import may_be_client
 from splitbrain.checkers.interpret.conditional_writes import may_have_conditions
@@ -151,7 +151,7 @@ class LineReader:
 
     def assumptions(self, *, is_in_order: bool) -> list[Assumption]:
         """Return the guesses about the lines so far. `is_in_order` says that the user has confirmed their order."""
-        guesses = [Assumption(f'the field "{name}"') for name in self.unused]
+        guesses = list(map(on_annotation, self.unused))
         if self._has_ties and not is_in_order:
             subject = "the order of events with equal times"
             guesses.append(Assumption(subject, remedy="--order lines", chosen="was taken from the lines"))

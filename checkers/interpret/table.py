@@ -7,8 +7,7 @@ Rules of this module
     1. The separator is the one that splits the header into known field names. Lines above the header, empty rows and
        the repeated headers of concatenated tables are skipped.
     2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
-    3. A last row without a newline may be truncated. It counts only if another row has as many cells, and its value
-       either ends in a bracket or quote, or occurs earlier and is not a prefix of an earlier, longer value.
+    3. A last row without a newline is truncated if it has an open quote, or lacks cells as no other row does.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from __future__ import annotations
 import csv
 import io
 import itertools
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.checkers.formats import nesting
@@ -24,6 +23,7 @@ from splitbrain.checkers.formats.parsed import Parsed
 from splitbrain.checkers.formats.table import (
     NULL_WORDS,
     SEPARATORS,
+    ends_in_cut_row,
     is_too_deep,
     remove_digit_grouping,
     rows_of,
@@ -31,13 +31,13 @@ from splitbrain.checkers.formats.table import (
 )
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.history.assumptions import CONVERT_ADVICE
 from splitbrain.checkers.interpret.event_lists import is_return, may_be_event_list
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.interpret.fields.field_table import VALUE_RETURNING
 from splitbrain.checkers.interpret.fields.span_fields import ARGUMENTS, NAMES, REQUESTS, find, name_field
 from splitbrain.checkers.interpret.records import FIELDS, TYPES, Record, field_of
 from splitbrain.checkers.interpret.spans import is_known, is_span
-from splitbrain.checkers.interpret.suggestions import CONVERT_ADVICE, suggest_layout
 from splitbrain.checkers.verdict.words import counted
 
 _HEADER_LINES = 20  # the header is sought among so many lines
@@ -60,17 +60,6 @@ def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] 
             ):
                 return place, separator
     return None
-
-
-def suggest_columns(text: str) -> list[str]:
-    """Suggest a mapping for a table whose header has unknown names."""
-    head = text.split("\n")[:-1]
-    separator = max(SEPARATORS, key=head[0].count) if head else ","
-    try:
-        rows = list(csv.reader(head, delimiter=separator))
-    except csv.Error:
-        return []
-    return suggest_layout(_records(list(map(field_of, rows[0])), rows[1:])) if rows else []
 
 
 def missing_roles(text: str, mapping: FieldMapping) -> str:
@@ -140,15 +129,11 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     header = rows[0][1]
     names, rows = list(map(field_of, header)), [(line, row) for line, row in rows if row != header]
     truncation = ""
-    if (
-        not text.endswith("\n")
-        and len(rows) > 1
-        and not ends_whole(names, (row for _, row in rows), rows[-1][1])
-    ):
+    if len(rows) > 1 and ends_in_cut_row(text, [header, *(row for _, row in rows)]):
         rows.pop()
-        lost = "the last row has no newline and may be truncated"
         truncation = (
-            f"{source}: {lost}, so only the {counted(len(rows), 'complete row')} before it could be checked"
+            f"{source}: the last row is truncated, so only the {counted(len(rows), 'complete row')} before it "
+            "could be checked"
         )
     for line, row in rows:
         if any(map(is_too_deep, row)):
@@ -200,35 +185,6 @@ def _without_duplicates(
                 "the other: remove or rename one of them"
             )
     return unique
-
-
-def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequence[str]) -> bool:
-    """Whether the last of the rows is complete, by rule 3."""
-    # `pairwise` yields all rows but the last.
-    earlier_rows, last_column = (row for row, _ in itertools.pairwise(rows)), len(last) - 1
-    if (
-        last_column >= len(names)
-        or names[last_column] != "value"
-        or last[last_column][-1:] in {"]", "}", '"'}
-    ):
-        return any(len(row) == len(last) for row in earlier_rows)
-    if not last[last_column]:  # an empty value is whole if an earlier row of the same type and f has one
-        compared_columns = [
-            last_column,
-            *(n for n, name in enumerate(names[:last_column]) if name in {"type", "f"}),
-        ]
-        return any(
-            len(row) == len(last) and all(row[n] == last[n] for n in compared_columns) for row in earlier_rows
-        )
-    # A final "1" may be what is left of "12", so no earlier value may extend it.
-    similar = {
-        (row[last_column], len(row))
-        for row in earlier_rows
-        if len(row) > last_column and row[last_column].startswith(last[last_column])
-    }
-    return (last[last_column], len(last)) in similar and all(
-        value == last[last_column] for value, _ in similar
-    )
 
 
 def _records(

@@ -19,16 +19,27 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.history import SCAN, History
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import READS, SCAN, History
 from splitbrain.checkers.history.assumptions import INVALID, Assumption, assume_option, field_options
-from splitbrain.checkers.history.calls import Call, hashable
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.history.synonyms import CONTROLS
-from splitbrain.checkers.history.values import show
+from splitbrain.checkers.history.values import same, show
 from splitbrain.checkers.interpret.fields import word
-from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment, suggests_failure
+from splitbrain.checkers.interpret.fields.unused_fields import Unread
+from splitbrain.checkers.interpret.fields.vocabulary import (
+    is_acknowledgment,
+    may_hold_answers,
+    suggests_failure,
+)
+from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.row_evidence import own_result
+from splitbrain.checkers.interpret.statement_tags import Tag
 from splitbrain.checkers.interpret.statements import outcome_of_commit
 
 #: A field with more values than this on one kind of operation holds times, IDs or measurements.
@@ -53,39 +64,96 @@ class UnreadField(NamedTuple):
     is_converted: bool = False
 
 
-def results_of_controls(name: str, *, is_converted: bool) -> UnreadField:
-    """Return what begins, commits and rollbacks return in the field `name`, apart from plain acknowledgments."""
+@dataclass
+class RecordedCells:
+    """The cells of a file, and the events that they belong to.
 
-    def cell_of(call: Call) -> Any:
-        if call.f not in CONTROLS or outcome_of_commit(call) not in ("ok", None):  # a failure was understood
+    Attributes:
+        history: its events, before any statements were grouped.
+        is_renumbered: whether the index of an event is its position in the file.
+        members: if statements were grouped, those of each transaction, by the indexes of its two events.
+    """
+
+    reading: Reading
+    history: History
+    is_renumbered: bool
+    members: Mapping[int, Sequence[Call]] | None = None
+
+    @cached_property
+    def _positions(self) -> dict[tuple[int, bool], int]:
+        """The position of each line, by the index of its event and whether that is an invocation."""
+        positions = {}
+        for position, op in enumerate(self.reading.lines):
+            index = position if self.is_renumbered else op.index
+            positions[index, op.type == "invoke"] = position
+        return positions
+
+    def tags(self) -> dict[tuple[int, bool], Tag]:
+        """Return the tag of each statement, by the index of its event and whether that is an invocation."""
+        return {event: self.reading.tags[position] for event, position in self._positions.items()}
+
+    def doubt_on(self, indexes: Collection[int]) -> Assumption | None:
+        """Return an assumption if a cell sets apart an operation that a counterexample cites by these indexes."""
+        fields = []
+        for assumption in self.history.assumptions:
+            name = assumption.field
+            if isinstance(assumption, Unread) and name in self.reading.extras:
+                fields.append(UnreadField(name, partial(self._cell, name), field_options([f"ignore={name}"])))
+        if self.members is not None and "results" not in self.history.ignored:
+            name = next(filter(may_hold_answers, self.reading.extras), "value")
+            is_converted = self.reading.format == "memory"
+            fields.append(UnreadField(name, _result_of_control, assume_option("results"), is_converted))
+        if not fields:
             return None
-        result = own_result(call)
-        if is_acknowledgment(result) or word(result) == call.f or result == 0:
-            return None
-        return result
+        if self.members is not None:
+            return _doubt_on_cells(self.history, *self._statements(self.members, indexes), fields)
+        calls = calls_of(self.history)
+        suspects = [call for call in calls if call.invoke.index in indexes or call.complete.index in indexes]
+        return _doubt_on_cells(self.history, calls, suspects, fields)
 
-    return UnreadField(name, cell_of, assume_option("results"), is_converted)
+    def _cell(self, name: str, call: Call) -> Any:
+        column = self.reading.extras[name]
+        for event in ((call.complete.index, False), (call.invoke.index, True)):
+            cell = column[self._positions[event]] if event in self._positions else None
+            # A field such as "result" may hold what the model has checked: a read's value, or an update's map.
+            is_read_already = same(cell, call.result) and (call.f in READS or isinstance(cell, dict))
+            if cell is not None and not is_read_already:
+                return cell
+        return None
+
+    def _statements(
+        self, members: Mapping[int, Sequence[Call]], indexes: Collection[int]
+    ) -> tuple[list[Call], list[Call]]:
+        """Return all statements, and those of the cited transactions.
+
+        A write gets the name that it has in the log, so that an insert is compared only with inserts.
+        """
+        tags = self.tags()
+        cited = {id(members[index]) for index in indexes if index in members}
+        groups = {id(group): group for group in members.values()}  # each is there under two indexes
+        calls, suspects = [], []
+        for identity, group in groups.items():
+            for call in group:
+                tag = tags.get((call.complete.index, False))
+                calls.append(replace(call, f=tag.verb) if tag and call.f == "write" else call)
+                if identity in cited:
+                    suspects.append(calls[-1])
+        return calls, suspects
 
 
-def calls_and_suspects(
-    members: Mapping[int, Sequence[Call]], indexes: Collection[int]
-) -> tuple[list[Call], list[Call]]:
-    """Return all statements, and those of the transactions that a counterexample cites by these `indexes`."""
-    cited = {id(members[index]) for index in indexes if index in members}
-    groups = {id(group): group for group in members.values()}  # each is there under two indexes
-    calls: list[Call] = []
-    suspects: list[Call] = []
-    for identity, group in groups.items():
-        calls += group
-        if identity in cited:
-            suspects += group
-    return calls, suspects
+def _result_of_control(call: Call) -> Any:
+    """Return what a begin, commit or rollback has returned, unless that is a plain acknowledgment."""
+    if call.f not in CONTROLS or outcome_of_commit(call) not in ("ok", None):  # a failure was understood
+        return None
+    result = own_result(call)
+    if is_acknowledgment(result) or word(result) == call.f or result == 0:
+        return None
+    return result
 
 
-def doubt_on_cells(
+def _doubt_on_cells(
     history: History, calls: Sequence[Call], suspects: Sequence[Call], fields: Sequence[UnreadField]
 ) -> Assumption | None:
-    """Return an assumption if a cell sets one of the `suspects`, which are those of a counterexample, apart."""
     succeeded = [call for call in calls if call.status == "ok"]
     cited = set(map(id, suspects))
     for field in fields:
@@ -104,7 +172,7 @@ def doubt_on_cells(
         cell = field.cell_of(call)
         place = history.where(call.complete.index, call.complete.type).removeprefix(f"{history.source}: ")
         subject = f'the field "{field.name}" ({show(hashable(cell), 60)} in the {call.f} on {place})'
-        return Assumption(subject, INVALID, remedy=". ".join(_remedies(field, cell)))
+        return Assumption(subject, INVALID, remedy=". ".join(_remedies(field, cell)), field=field.name)
     return None
 
 

@@ -64,15 +64,14 @@ _MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
     (frozenset({"read", "get", "add", "remove", "contains", "size"}), "set"),
     (frozenset({"read", "get", "add", "subtract", "write", "put", "set", "cas"}), "counter"),
 )
-#: Operations that only one workload has, and its checker (docs/workloads.md).
+#: Operations that only one workload has, and its checker (docs/workloads.md). That must know the other operations too.
 _CHECKER_BY_F: tuple[tuple[frozenset[str], CheckerCall], ...] = (
     (frozenset({"transfer"}), CheckerCall("bank")),
     (frozenset({"generate"}), CheckerCall("unique-ids")),
     (frozenset({"echo"}), CheckerCall("echo")),
     (frozenset({"broadcast"}), CheckerCall("set-full", {"linearizable": False})),
-    (frozenset({"send", "poll", "subscribe", "assign"}), CheckerCall("log")),
+    (frozenset({"send", "subscribe", "assign"}), CheckerCall("log")),
     (frozenset({"drain"}), CheckerCall("total-queue")),
-    (frozenset({"insert"}), CheckerCall("g2")),
     (frozenset({"watch"}), CheckerCall("watch")),
     (frozenset({"hold", "drop", "look"}), CheckerCall("lease")),
 )
@@ -114,7 +113,7 @@ class Choice(msgspec.Struct, frozen=True):
         why: the evidence, as a sentence.
         rivals: tried in order, until one disagrees.
         convention: a model with the same guarantee whose results mean something else, such as ``get-and-add`` for
-            ``add-and-get``. It replaces the target if that does not pass and this model finds no violation.
+            ``add-and-get``. It replaces a target that does not pass, if it finds no violation or a later one.
         fallback: used if the target cannot decide.
         test: the test that is stored beside the history.
         is_named: whether the caller, the header or the stored test names the target.
@@ -328,15 +327,22 @@ class _Shape:
 
     def _choose_workload(self) -> Choice:
         """Choose a workload's checker for operations that fit no model, or raise a `HistoryError` with advice."""
-        checker = next((call for known, call in _CHECKER_BY_F if known & self.names), None)
-        if checker is None and self._is_kafka():
-            checker = CheckerCall("log")
-        if checker is not None:
-            stricter = _rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
-            return self._choice_of(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
         from splitbrain.checkers.judge.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
 
-        checkers = " or ".join(checkers_that_know(self.fs))
+        # A checker passes over an unknown operation that failed.
+        effective = {op.f for op in self._sample() if op.type in ("ok", "info")}
+        fitting = checkers_that_know(effective or self.fs)
+        for own_fs, checker in _CHECKER_BY_F:
+            if own_fs & self.names and checker.name in fitting:
+                stricter = _rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
+                return self._choice_of(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
+        if self._is_kafka():
+            return self._choice_of(CheckerCall("log"))
+        if self._is_g2():
+            return self._choice_of(CheckerCall("g2"))
+
+        # For the operations of these two, the values would have chosen them.
+        checkers = " or ".join(name for name in checkers_that_know(self.fs) if name not in ("log", "g2"))
         kv_names = next(fs for fs, model in _MODEL_BY_FS if model == "kv")
         remedy = f"give --checker {checkers}" if checkers else advice_on_names(self.history, kv_names)
         raise HistoryError(
@@ -344,8 +350,16 @@ class _Shape:
             f"({', '.join(self.fs)}); {remedy}"
         )
 
+    def _is_g2(self) -> bool:
+        """Whether each operation inserts into one of two tables, as ``insert [null, 7]`` does in Jepsen's G2 test."""
+        for op in _sample_invocations(self.history):
+            is_pair = isinstance(op.value, list | tuple) and len(op.value) == 2
+            if op.f != "insert" or not is_pair or None not in op.value:
+                return False
+        return True
+
     def _is_kafka(self) -> bool:
-        """Whether the transactions belong to the Kafka workload."""
+        """Whether operations have the steps of the Kafka workload."""
         steps = (step for op in _invocations(self.history) if isinstance(op.value, list) for step in op.value)
         return any(
             isinstance(step, list) and step[:1] in (["send"], [":send"], ["poll"], [":poll"])

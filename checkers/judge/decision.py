@@ -62,6 +62,8 @@ if TYPE_CHECKING:
 
 #: The anomalies of at most so many failing keys are named.
 _CLASSIFIED_KEYS = 4
+#: The checkers of logs and watches find these by comparing an operation with the one before it in its process.
+_ANOMALIES_OF_ONE_CLIENT = frozenset({"poll-skip", "nonmonotonic-poll", "nonmonotonic-send", "not-resumed"})
 
 
 def judge(  # noqa: PLR0913 - all but two are keyword-only
@@ -311,7 +313,12 @@ def _under_named_target(assumption: Assumption) -> Assumption:
 
 
 def _settled(
-    history: History, assumptions: Sequence[Assumption], judged: Judgement, request: Request
+    history: History,
+    assumptions: Sequence[Assumption],
+    judged: Judgement,
+    request: Request,
+    *,
+    makes_offers: bool = True,
 ) -> tuple[Trial, ...]:
     """Try the alternatives of the assumptions: other targets, or other ways to read the input."""
     brief = request.brief()
@@ -320,9 +327,14 @@ def _settled(
         if alternative.target is not None:
             return _validity(by_target(history, alternative.target, brief), history)
         other = _reread(history, alternative, is_anew=is_anew)
-        return _validity(decide(other, select(brief, other), brief), other)
+        other_judged = decide(other, select(brief, other), brief)
+        if is_anew:  # an option is offered only if no further field is then asked about
+            on_fields = [one for one in other.assumptions if one.field and one.alternatives]
+            _settled(other, on_fields, other_judged, request, makes_offers=False)
+        return _validity(other_judged, other)
 
-    return settle(history, assumptions, _validity(judged, history), recheck, partial(recheck, is_anew=True))
+    as_command = partial(recheck, is_anew=True) if makes_offers else None
+    return settle(history, assumptions, _validity(judged, history), recheck, as_command)
 
 
 def _with_unchecked(judged: Judgement, history: History) -> Judgement:
@@ -426,7 +438,7 @@ def _check_choice(history: History, choice: Choice, request: Request) -> Judgeme
     verdict = judged.verdicts[0]
     if choice.convention is not None and verdict.valid != "valid":
         other = _check_choice(history, choice.convention, request)
-        if other.verdicts[0].valid != "invalid":
+        if other.verdicts[0].valid != "invalid" or _holds_longer(other.verdicts[0], verdict):
             target = choice.convention.target
             results = Assumption(
                 "the result of each update", remedy=option_of(target), chosen=f"was read as in {target}"
@@ -441,6 +453,13 @@ def _check_choice(history: History, choice: Choice, request: Request) -> Judgeme
             )
             return replace(other, why=why)
     return judged
+
+
+def _holds_longer(verdict: Verdict, other: Verdict) -> bool:
+    """Whether both are violations, and that of the first comes later in the history."""
+    if verdict.failing_index is None or other.failing_index is None:
+        return False
+    return verdict.failing_index > other.failing_index
 
 
 def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, request: Request) -> Judgement:
@@ -493,6 +512,11 @@ def _with_anomaly_names(judged: Judgement, budget: Budget) -> Judgement:
 
 def _needs_processes(judged: Judgement) -> bool:
     """Whether a verdict rests on the order of each client's operations, rather than on real time."""
+    anomalies = {
+        name for verdict in judged.verdicts if verdict.valid == "invalid" for name in verdict.anomalies
+    }
+    if anomalies and anomalies <= _ANOMALIES_OF_ONE_CLIENT:
+        return True
     names = (name for verdict in judged.verdicts for name in (verdict.checker, verdict.model))
     return any("session" in name or name.endswith(("causal", SEQUENTIAL)) for name in names)
 

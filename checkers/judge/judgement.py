@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,6 +15,7 @@ from splitbrain.checkers.history import (
     step_name,
 )
 from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.calls import calls_of
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.fields.errors import is_absent_by
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
@@ -104,8 +106,19 @@ def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
     """Turn a pass into ``unknown`` if the history has too little evidence for it.
 
     That is so if it is truncated, if it lacks the start times that the check needs, or if no operation succeeded. A
-    violation stands in all these cases.
+    violation stands in all these cases, unless the missing part of a file could explain it.
     """
+    if verdict.valid == "invalid" and history.truncated and _may_lack_explanation(verdict, history):
+        cause = "the history is truncated, and an operation that is missing may explain what the others saw"
+        return Verdict(
+            valid="unknown",
+            code="truncated-history",
+            cause=cause,
+            checker=verdict.checker,
+            model=verdict.model,
+            operations=verdict.operations,
+            notes=history.notes,
+        )
     if verdict.valid != "valid":
         return verdict
     if history.truncated:
@@ -122,6 +135,27 @@ def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
             verdict, valid="unknown", code="no-success", cause=NOTHING_ANSWERED + client_errors(history)
         )
     return verdict
+
+
+def _may_lack_explanation(verdict: Verdict, history: History) -> bool:
+    """Whether an operation that a truncated file lacks may have begun before the violation was complete.
+
+    Events are logged as they happen, but a whole operation only after its end. So if the file follows the times, each
+    client may have begun a missing operation after its last one. If it has one log after another, any may be missing.
+    """
+    if not history.origin.has_whole_operations:
+        return False
+    latest_start_ns = -math.inf
+    last_ends_ns: dict[int, int] = {}  # by process
+    for call in sorted(calls_of(history), key=lambda call: call.invoke.index):
+        if call.complete.time_ns < latest_start_ns and call.status != "info":
+            return True
+        latest_start_ns = max(latest_start_ns, call.invoke.time_ns)
+        last_ends_ns[call.process] = call.complete.time_ns
+    cited = {*verdict.proof, *verdict.at[:1]}
+    if len(last_ends_ns) < 2 or not cited:
+        return True
+    return max(op.time_ns for op in history.lines if op.index in cited) >= min(last_ends_ns.values())
 
 
 def lacks_real_time(verdict: Verdict, history: History) -> bool:

@@ -15,6 +15,8 @@ from splitbrain.checkers.verdict.unchecked import Unchecked
 READINGS_MAX = 32
 #: The outcome of an alternative that does not fit the history.
 INAPPLICABLE = "not applicable"
+#: The outcome of one that leads to another question.
+AMBIGUOUS = "ambiguous"
 _LISTED_MAX = 6
 
 
@@ -78,6 +80,7 @@ def require_certainty(history: History, unchecked: Sequence[Unchecked], trials: 
         listed = ". Also, ".join(dict.fromkeys(problems))
         error = refusal(history, f"no violation was found, but --strict rejects the history because {listed}")
         error.trials = trials
+        error.unused_fields = [trial.assumption.field for trial in trials if trial.assumption.field]
         raise error
 
 
@@ -114,7 +117,7 @@ class _Outcomes:
             try:
                 self._known[option] = self._recheck(alternative)
             except AmbiguousHistoryError:
-                self._known[option] = "ambiguous"
+                self._known[option] = AMBIGUOUS
             except ValueError:  # the events do not pair that way, or do not fit the model
                 self._known[option] = INAPPLICABLE
         return self._known[option]
@@ -140,17 +143,33 @@ class _Outcomes:
 
     def disagreement(self, involved: Sequence[Assumption], promises: _Outcomes) -> AmbiguousHistoryError:
         """Return the error that says how the verdict depends on these assumptions."""
-        listed = "; ".join(
-            f"{promises.verdict_under(other)} with {other.option}{other.meaning and f' ({other.meaning})'}"
-            for other in itertools.islice(_choices(involved), _LISTED_MAX)
-            if INAPPLICABLE not in (self.verdict_under(other), promises.verdict_under(other))
-        )
+        is_about_field = any(doubt.field for doubt in involved)
+        offers = []
+        for other in itertools.islice(_choices(involved), _LISTED_MAX):
+            promised = promises.verdict_under(other)
+            if INAPPLICABLE in (self.verdict_under(other), promised):
+                continue
+            if is_about_field and promised in (self._validity, AMBIGUOUS):  # then the option settles nothing
+                continue
+            meaning = f" ({other.meaning})" if other.meaning else ""
+            offers.append(f"{promised} with {other.option}{meaning}")
+
         remedies = " and ".join(doubt.remedy for doubt in involved)
-        if not listed:
+        if offers:
+            subjects = ", and on ".join(f"{doubt.subject}, which {doubt.chosen}" for doubt in involved)
+            error = self.refusal(
+                f"the verdict depends on {subjects}. The history is {self._validity} as it was read, but "
+                f"{'; '.join(offers)}. Pass the option that describes your history, or {remedies}",
+            )
+        elif is_about_field and any(doubt.alternatives for doubt in involved):
+            fields = [one.subject for one in self._assumptions if one.field and one.alternatives]
+            error = self.refusal(
+                f"no single option reads this file, since {' and '.join(fields)} could change the verdict; "
+                "translate it with --convert FILE.py:FUNCTION (docs/convert.md)"
+            )
+        else:
             stated = " and ".join(f"{doubt.subject} {doubt.chosen}" for doubt in involved)
-            return self.refusal(f"{stated}, but could change the verdict; {remedies}")
-        subjects = ", and on ".join(f"{doubt.subject}, which {doubt.chosen}" for doubt in involved)
-        return self.refusal(
-            f"the verdict depends on {subjects}. The history is {self._validity} as it was read, but {listed}. "
-            f"Pass the option that describes your history, or {remedies}",
-        )
+            error = self.refusal(f"{stated}, but could change the verdict; {remedies}")
+        if is_about_field:
+            error.unused_fields = [one.field for one in self._assumptions if one.field]
+        return error

@@ -39,7 +39,8 @@ def advice_on_names(history: History, kv_names: Collection[str]) -> str:
     """Return the text of the advice. `kv_names` are the operations that the model ``kv`` knows."""
     field_option = _renaming(history, kv_names)
     if field_option is not None:  # the text shows the option, and says what it does
-        return f"give them the usual names with {explained_field_options([field_option])}"
+        option = explained_field_options([field_option])
+        return f"give them the usual names with {option}, or with --convert FILE.py:FUNCTION"
     return (
         "if get, put, delete, cas and scan can express their conditions and results, translate them with --convert "
         "FILE.py:FUNCTION (docs/convert.md). Otherwise complete this model (docs/own-model.md), save it without any "

@@ -27,7 +27,7 @@ Rules
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -137,6 +137,8 @@ class Check:
         self.blocked: dict[Hashable, Operation] = {}
         #: For a key that was refuted even by a more lenient model (see `_by_sizes`), that model.
         self._lenient_models: dict[Hashable, Model] = {}
+        #: For a set that was refuted by one of its elements, the operations on that element.
+        self._failing_elements: dict[Hashable, list[Operation]] = {}
         self.notes: list[str] = []
         #: The verified orders of keys that were searched operation by operation.
         self.proofs: dict[Hashable, Sequence[Operation]] = {}
@@ -214,8 +216,7 @@ class Check:
 
     def _decide(self) -> None:
         """Apply the algorithms from the cheapest on; each leaves the keys that it cannot decide to the next."""
-        is_auto = self.algorithm == "auto"
-        has_revision_columns = is_auto and self._load_revision_columns()
+        has_revision_columns = self.algorithm == "auto" and self._load_revision_columns()
         if not has_revision_columns:
             self._load()
         if not self.count:
@@ -223,10 +224,37 @@ class Check:
         if has_revision_columns:  # no other algorithm on columns knows revisions
             self.search_all(self._by_revisions(self._by_revision_order()))
             return
-        # Apply the shortcuts that the model and the requested algorithm allow.
-        remaining = self.keys
+        self._decide_keys(self._by_elements() if self.columns is None else self.keys)
+
+    def _by_elements(self) -> list[Hashable]:
+        """Decide each set whose elements are independent, one element at a time. Return the other keys."""
+        from splitbrain.checkers.linear.sets import by_element  # noqa: PLC0415  (rule 2)
+
+        remaining = []
+        for key, operations in self.groups.items():
+            parts = by_element(operations, self.model)
+            if parts is None or len(parts) < 2:
+                remaining.append(key)
+                continue
+            elements = Check(self.history, self.model, self.budget, self.algorithm)
+            elements.groups, elements.spent, elements.deadline_s = parts, self.spent, self.deadline_s
+            elements._decide_keys(list(parts))
+            self.spent = elements.spent
+            self.algorithms |= elements.algorithms
+            if elements.failing:
+                element = next(iter(elements.failing))
+                self.failing[key] = None
+                self._failing_elements[key] = parts[element]
+            elif elements.undecided:
+                self.undecided[key] = next(iter(elements.undecided.values()))
+        return remaining
+
+    def _decide_keys(self, remaining: list[Hashable]) -> None:
+        """Apply the shortcuts that the model and the requested algorithm allow, and then the searches."""
+        is_auto = self.algorithm == "auto"
         if self.columns is None:
-            remaining = self._by_containers() if is_auto or self.algorithm == "containers" else remaining
+            if is_auto or self.algorithm == "containers":
+                remaining = self._by_containers(remaining)
         elif self.columns.kind == REGISTERS and (is_auto or self.algorithm == "zones"):
             remaining = self._by_intervals(self._by_zones()) if is_auto else self._by_zones()
         if is_auto or self.algorithm == "revisions":
@@ -283,7 +311,7 @@ class Check:
                 self.failing[key], self.miscounts[key] = None, found
         return [key for key in keys if key not in self.miscounts]
 
-    def search_all(self, keys: Iterable[Hashable]) -> None:
+    def search_all(self, keys: Sequence[Hashable]) -> None:
         """Give each key a short search, then the undecided ones a full search, unless a key has already failed."""
         steps_left = _STEPS_AFTER_FAILURE
         for key in keys:
@@ -291,7 +319,7 @@ class Check:
                 steps_left -= self._search_briefly(key, steps_left)
             elif not self._by_straight_search(key) and not self._by_sizes(key):
                 self._search(key, *self._first_search(key))
-        for key in list(self.undecided):
+        for key in [key for key in keys if key in self.undecided]:
             if not self.failing or self.algorithm != "auto":
                 self._search(key, self.budget.configurations, self.compiled)
 
@@ -422,13 +450,13 @@ class Check:
         part = part_of(self.history, columns.pairs.places(take(columns.origin, rows)))
         return next(iter(groups_of(part, self.model).values()), [])
 
-    def _by_containers(self) -> list[Hashable]:
+    def _by_containers(self, keys: list[Hashable]) -> list[Hashable]:
         """Decide keys with `checkers.linear.containers`, and return the others."""
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
 
         remaining: list[Hashable] = []
-        for key, operations in self.groups.items():
-            result = containers.decide(operations, self.model)
+        for key in keys:
+            result = containers.decide(self.groups[key], self.model)
             if result is None:
                 remaining.append(key)
                 continue
@@ -657,6 +685,8 @@ class Check:
         key, outcome = next(iter(self.failing.items()))
         try:
             self._describe_operations(key)
+            if key in self._failing_elements:
+                return self._explain_element(key)
             if key in self.blocked:
                 return self._explain_blocked(key)
             if key in self.misordered:
@@ -674,6 +704,13 @@ class Check:
             raise
         except (Exception, ModelTimeout) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
+
+    def _explain_element(self, key: Hashable) -> Explanation:
+        """Explain a set by a check of its failing element alone, under the key of the set."""
+        element = Check(self.history, self.model, replace(self.budget, started_s=None), self.algorithm)
+        element.groups = {key: self._failing_elements[key]}
+        element._decide_keys([key])
+        return element._explanation()
 
     def _describe_operations(self, key: Hashable) -> None:
         from splitbrain.checkers.linear.explain import with_revision_text  # noqa: PLC0415  (rule 2)

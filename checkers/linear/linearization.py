@@ -132,7 +132,7 @@ def _by_intervals(
         ):
             orders[key] = result.order
     # The general search takes the remaining keys, and leaves the orders that it finds in `check.proofs`.
-    check.search_all(key for key in groups if key not in orders)
+    check.search_all([key for key in groups if key not in orders])
     return orders | {key: tuple(order) for key, order in check.proofs.items()}
 
 

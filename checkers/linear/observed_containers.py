@@ -88,6 +88,12 @@ class _Guide:
         self._latest_exit = defaultdict(
             lambda: NEVER, {op.result: op.ret for op in takes if op.ret is not None}
         )
+        # For the order of a queue, it is enough that an element has been at the head, which a peek shows too.
+        if model.name == "fifo-queue":
+            for op in operations:
+                if op.f == "peek" and op.ret is not None and op.result is not None:
+                    self._earliest_exit[op.result] = max(self._earliest_exit[op.result], op.call)
+                    self._latest_exit[op.result] = min(self._latest_exit[op.result], op.ret)
 
     def with_calls(self, state: Any, called: int, pending: list[int]) -> _Configuration:
         """Return the configuration in which all operations called before the next return have become pending.

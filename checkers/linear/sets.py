@@ -15,8 +15,8 @@ Theory of operation
     - Of several pending updates that make the same change, the one that returns first is used. The others become
       optional, and remain available for longer.
 
-    Without reads the elements are independent, and each is searched alone. The search is exponential in the worst
-    case, so it has a step limit.
+    The search is exponential in the worst case, so it has a step limit. Without reads the elements are independent, so
+    `by_element` splits a history before any algorithm gets it.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.problem import NEVER
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.objects import Machine
 
 _UPDATES = frozenset({"add", "remove"})
 _STEPS_PER_OPERATION = 30
@@ -51,18 +53,24 @@ def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
     reads = [() if op.result is None else op.result for op in relevant if op.f == "read"]
     if any(not isinstance(read, tuple) or len(set(read)) < len(read) for read in reads):
         return None
-    # A read involves all elements, so with reads there is a single part. Otherwise each element is its own part.
+    search = _Search(relevant)
+    is_valid = search.run()
+    if is_valid is None:
+        return None
+    return frozenset() if is_valid else frozenset(search.bits)
+
+
+def by_element(operations: Sequence[Operation], model: Model) -> dict[Hashable, list[Operation]] | None:
+    """Return the operations on each element of a set; None if it is no set, or a read or a size involves them all."""
+    if type(model) is not Machine or "contains" not in model.steps:
+        return None
     parts: dict[Hashable, list[Operation]] = {}
-    for operation in relevant:
-        parts.setdefault(None if reads else operation.argument, []).append(operation)
-    is_decided = True
-    for part in parts.values():
-        search = _Search(part)
-        is_valid = search.run()
-        if is_valid is False:
-            return frozenset(search.bits)
-        is_decided &= is_valid is True
-    return frozenset() if is_decided else None
+    for operation in operations:
+        if operation.f in _UPDATES or operation.f == "contains":
+            parts.setdefault(operation.argument, []).append(operation)
+        elif operation.ret is not None:
+            return None
+    return parts
 
 
 class _Search:

@@ -82,7 +82,6 @@ MOVED: dict[str, str] = {
     "checkers.formats.span_fields": "checkers.interpret.fields.span_fields",
     "checkers.formats.spans": "checkers.interpret.spans",
     "checkers.formats.stream": "checkers.interpret.stream",
-    "checkers.formats.suggestions": "checkers.interpret.suggestions",
     "checkers.formats.times": "checkers.interpret.order.times",
     "checkers.formats.unused_fields": "checkers.interpret.fields.unused_fields",
     "checkers.formats.vocabulary": "checkers.interpret.fields.vocabulary",

@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+import re
 
 import splitbrain
 from splitbrain.checkers.interpret.files import parse_history
@@ -66,6 +67,12 @@ def _events(record):
     if "result" in record:
         record["value"] = record.pop("result")
     yield record | ({"type": status, "time": end} if end else {"type": "info", "time": start + 1})
+
+
+def completed(converter, answers):
+    """Replace each TODO of a drafted converter: that of a field by its expression in `answers`."""
+    converter = re.sub(r"(?m)^ +TODO .*\n", "", converter)
+    return re.sub(r'"(\w+)": TODO', lambda found: f'"{found[1]}": {answers[found[1]]}', converter)
 
 
 def verdict_of(records, layout, model=None, *, fields=(), **options):

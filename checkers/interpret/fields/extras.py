@@ -402,6 +402,8 @@ class _Fields(FieldTable):
                 events[position] = replace(op, type="info", error=op.error or name)
             elif outcome == "mismatch":
                 events[position] = replace(op, type="fail", error=op.error or "mismatch")
+            elif outcome == "refused" and op.f in CONDITIONAL - {"cas"}:  # an answer, and no error
+                events[position] = replace(op, type="fail")
             else:
                 events[position] = replace(op, type="fail", error=op.error or name)
 

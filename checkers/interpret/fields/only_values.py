@@ -11,7 +11,14 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import WRITES, History, Op
-from splitbrain.checkers.history.assumptions import INVALID, VALID, Alternative, Assumption, assume_field
+from splitbrain.checkers.history.assumptions import (
+    INVALID,
+    VALID,
+    Alternative,
+    Assumption,
+    assume_field,
+    assume_option,
+)
 from splitbrain.checkers.history.summaries import distinct_values, own_results
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import FALSE
@@ -56,8 +63,8 @@ def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Itera
     ):
         # The puts of such a file have no field for a result either.
         yield _assumption("delete", VALID, "the value that was deleted", assume_field("nulls"))
-    else:
-        yield Assumption("the value of each delete", remedy="--field argument=value")
+    elif "arguments" not in mapping.ignored:
+        yield Assumption("the value of each delete", remedy=assume_option("arguments"))
 
 
 def _only_values(history: History, fs: Collection[str]) -> set[Hashable]:

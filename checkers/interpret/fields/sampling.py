@@ -35,7 +35,7 @@ from splitbrain.checkers.compiled.layouts import (
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.history import Op
-from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.assumptions import on_annotation
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, RESERVED, FieldMapping
@@ -75,7 +75,7 @@ def interpret_columns(
     are_annotations = all(map(is_annotation, codes)) and not may_have_bounds(codes, lines.samples)
     if not is_mapped and are_annotations and not needs_interpretation(lines.samples):
         names = (name for name, column in codes.items() if _is_on_clients(column, lines))
-        return Interpretation(lines, assumptions=tuple(Assumption(f'the field "{name}"') for name in names))
+        return Interpretation(lines, assumptions=tuple(map(on_annotation, names)))
     with suppress(SampleError, UnusualError):
         return _Sampler(lines, codes, mapping).interpret(where, is_whole=is_whole)
     return None

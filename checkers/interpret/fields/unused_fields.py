@@ -16,6 +16,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.history import READS, WRITES, Op
 from splitbrain.checkers.history.assumptions import (
     EITHER,
@@ -24,6 +26,7 @@ from splitbrain.checkers.history.assumptions import (
     Assumption,
     by_fields,
     field_options,
+    on_annotation,
     remedy_for_unread,
 )
 from splitbrain.checkers.history.synonyms import CONTROLS, REMOVALS
@@ -63,9 +66,7 @@ class EchoedResults(Assumption, frozen=True):
 
 
 class Unread(Assumption, frozen=True):
-    """An unused field whose values suggest no role. `name` is that of its column."""
-
-    name: str = ""
+    """An unused field whose values suggest no role."""
 
 
 class Unexplained(Unread, frozen=True):
@@ -77,63 +78,65 @@ class UnusedFields(FieldTable):
 
     def unused(self) -> Iterator[Assumption]:
         """Yield each field with the mappings that could fit it."""
-        ok_positions = self.ok_positions()
         for name, column in self.columns.items():
-            if assumption := self._as_condition(name) or self._as_expiry(name):
-                yield assumption
-                continue
-            if vocabulary.is_annotation(name):
-                yield Assumption(f'the field "{name}"')
-                continue
-            if self._is_constant(name):
-                remedy = f"give {field_options([f'ignore={name}'])}"
-                if all(op.key is None for op in self.events):  # a history of one object has a constant key
-                    remedy += f", or {field_options([f'key={name}'])} if it is the key"
-                yield Assumption(f'the field "{name}"', remedy=remedy)
-                continue
+            yield replace(self._assumption_on(name, column), field=name)
 
-            # Collect the mappings for every role that the field may have.
-            example_position, outcome_mappings = self._as_outcome(name, ok_positions)
-            result_mappings = self._as_result_of_updates(name, ok_positions)
-            mappings = [
-                *self._as_argument(name),
-                *self._as_answer(name, ok_positions),
-                *self._as_count(name, ok_positions),
-                *outcome_mappings,
-                *self._as_version(name),
-            ]
-            overturns: tuple[str, ...] = EITHER
-            if self._could_be_key(name):
-                if vocabulary.is_key_name(name) or vocabulary.is_scope_name(name):
-                    mappings.insert(0, f"key={name}")
-                else:
-                    # Only its values suggest a key, so that is tried last; as the only mapping, only on a violation.
-                    if not mappings:
-                        overturns = INVALID
-                    mappings.append(f"key={name}")
-            if result_mappings:
-                if not mappings:  # further results can only add violations
-                    overturns = VALID
-                mappings = list(dict.fromkeys((*result_mappings, *mappings)))
+    def _assumption_on(self, name: str, column: Sequence[Any]) -> Assumption:
+        ok_positions = self.ok_positions()
+        if assumption := self._as_condition(name) or self._as_expiry(name):
+            return assumption
+        if vocabulary.is_annotation(name):
+            return on_annotation(name)
+        if self._is_constant(name):
+            remedy = f"give {field_options([f'ignore={name}'])}"
+            if all(op.key is None for op in self.events):  # a history of one object has a constant key
+                remedy += f", or {field_options([f'key={name}'])} if it is the key"
+            return Assumption(f'the field "{name}"', remedy=remedy)
 
-            if not mappings:
-                if self._is_on_all(column, "invoke") or self._is_on_all(column, "ok"):
-                    yield Unread(f'the field "{name}"', remedy=self._remedy(name), name=name)
-                else:
-                    yield Unexplained(f'the field "{name}"', remedy=self._remedy(name), name=name)
-                continue
-            if example_position is None:
-                example_position = next(at for at in self.client_positions if column[at] is not None)
-            remedy = field_options([f"ignore={name}"])
-            if f"result={name}" in mappings and self._is_only_answer(name):
-                remedy = "record the result of each read in the field result"
-            yield Assumption(
-                self.subject(name, example_position),
-                overturns,
-                by_fields(mappings),
-                remedy,
-                is_about_results=self._repeats_results(name),
-            )
+        # Collect the mappings for every role that the field may have.
+        example_position, outcome_mappings = self._as_outcome(name, ok_positions)
+        result_mappings = self._as_result_of_updates(name, ok_positions)
+        mappings = [
+            *self._as_argument(name),
+            *self._as_answer(name, ok_positions),
+            *self._as_count(name, ok_positions),
+            *outcome_mappings,
+            *self._as_version(name),
+        ]
+        overturns: tuple[str, ...] = EITHER
+        if self._is_in_only_answer(
+            name
+        ):  # without the results, the check may also have found nothing to decide
+            overturns = (*EITHER, "unknown")
+        if self._could_be_key(name):
+            if vocabulary.is_key_name(name) or vocabulary.is_scope_name(name):
+                mappings.insert(0, f"key={name}")
+            else:
+                # Only its values suggest a key, so that is tried last; as the only mapping, only on a violation.
+                if not mappings:
+                    overturns = INVALID
+                mappings.append(f"key={name}")
+        if result_mappings:
+            if not mappings:  # further results can only add violations
+                overturns = VALID
+            mappings = list(dict.fromkeys((*result_mappings, *mappings)))
+
+        if not mappings:
+            if self._is_on_all(column, "invoke") or self._is_on_all(column, "ok"):
+                return Unread(f'the field "{name}"', remedy=self._remedy(name))
+            return Unexplained(f'the field "{name}"', remedy=self._remedy(name))
+        if example_position is None:
+            example_position = next(at for at in self.client_positions if column[at] is not None)
+        remedy = field_options([f"ignore={name}"])
+        if self._is_in_only_answer(name) or (f"result={name}" in mappings and self._is_only_answer(name)):
+            remedy = "record the result of each read in the field result"
+        return Assumption(
+            self.subject(name, example_position),
+            overturns,
+            by_fields(mappings),
+            remedy,
+            is_about_results=self._repeats_results(name),
+        )
 
     def _remedy(self, name: str) -> str:
         """Return the advice on a field that fits no role. It warns of one inside an object that only lookups have."""
@@ -372,8 +375,15 @@ class UnusedFields(FieldTable):
             for position in ok_positions
         )
         is_candidate = has_answers and (leaf(name) in RESULT_NAMES or bool(self.reads_without_answers()))
+        if self._is_in_only_answer(name):  # the whole object, such as a document
+            return [f"result={name.partition('.')[0]}", *([f"result={name}"] if is_candidate else [])]
         is_flag = all(isinstance(column[position], bool | None) for position in ok_positions)
         return [f"result={name}"] if is_candidate and not is_flag and not self.is_known_early(column) else []
+
+    def _is_in_only_answer(self, name: str) -> bool:
+        """Whether no read has a result, but some have an object of which this field is a member."""
+        column = self.columns[name]
+        return "." in name and any(column[position] is not None for position in self.reads_without_answers())
 
     def _as_result_of_updates(self, name: str, ok_positions: Sequence[int]) -> list[str]:
         """Return the mapping for a field that may hold a previous value, or a flag for a change."""

@@ -37,10 +37,10 @@ from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.edn import read_forms
 from splitbrain.checkers.formats.parsed import NO_HEADER, Header
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.formats.table import JsonRows, rows_of
+from splitbrain.checkers.formats.table import JsonRows, ends_in_cut_row, rows_of
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX, has_line_limit
 from splitbrain.checkers.history import History, Op
-from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.assumptions import on_annotation
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import number
 from splitbrain.checkers.interpret import native, plume, table
@@ -293,16 +293,13 @@ class _TableReader(_LayoutReader):
 
     @staticmethod
     def _ends_whole(file: IO[bytes], names: list[str], separator: str) -> bool:
-        """Whether the last row is complete, rather than cut off by an interrupted writer. The file position is kept."""
+        """Whether the last row plainly has all its cells. The file position is kept."""
         start = file.tell()
         file.seek(max(start, file.seek(0, io.SEEK_END) - BUFFER_BYTES))
-        _, newline, tail = file.read().rpartition(b"\n")
+        tail = file.read().rpartition(b"\n")[2].decode()
         file.seek(start)
-        last = [row for _, row in rows_of([tail.decode()], separator, 0, "")]
-        rows = (row for _, row in rows_of(map(bytes.decode, file), separator, 0, ""))
-        is_whole = not tail or bool(newline and last and table.ends_whole(names, rows, last[0]))
-        file.seek(start)
-        return is_whole
+        rows = [row for _, row in rows_of([tail], separator, 0, "")]
+        return not ends_in_cut_row(tail, [names, *rows])
 
 
 class _MapReader(_Reader):
@@ -392,9 +389,7 @@ class _MapReader(_Reader):
             return None
         if self.scanner.paths.size:
             self.note_skimmed()
-            unused = tuple(
-                Assumption(f'the field "{path}"') for path in self.annotations if not self._is_ignored(path)
-            )
+            unused = tuple(on_annotation(path) for path in self.annotations if not self._is_ignored(path))
             reading = replace(reading, assumptions=unused, is_skimmed=True)
         times = self.table.time.column() if has_times and reading.format == "edn" else None
         reading = replace(reading, times=times, numbered=self.scanner.indexed > 0, is_complete=True)

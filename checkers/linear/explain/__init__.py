@@ -88,6 +88,7 @@ __all__ = [
 ]
 
 _SEARCHED_MAX = 4_000  # `explain_clash` cuts a history of more operations down before it searches
+_EASY_CONFIGURATIONS = 4_000  # and also one whose search needs more than these
 _VALUES_SHOWN = 4  # in the note that reads were reduced to certain values
 #: The line above a table of several operations, and above a table of one.
 TABLE_HEADINGS = ("these operations have no valid order:", "the model does not allow this operation:")
@@ -179,11 +180,11 @@ def explain(
 def explain_clash(operations: Sequence[Operation], model: Model, key: Hashable) -> Explanation:
     """Build the counterexample for a register that `checkers.compiled.zones` found not linearizable without a search.
 
-    A short history is searched whole. A long one is first cut down to the operations on the conflicting values; see
+    A short and easy history is searched whole. Any other is cut down to the operations on the clashing values; see
     `checkers.linear.explain.clashing_writes`.
     """
     if len(operations) <= _SEARCHED_MAX:
-        outcome = failed_search(operations, model)
+        outcome = failed_search(operations, model, _EASY_CONFIGURATIONS)
         if outcome is not None:
             return explain(operations, model, key, outcome)
     return explain_part(clashing(operations, model), model, key, len(operations))

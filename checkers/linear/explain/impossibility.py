@@ -72,8 +72,10 @@ class ImpossibilityCheck:
         return outcome.valid is False
 
 
-def failed_search(operations: Sequence[Operation], model: Model) -> Outcome | None:
+def failed_search(
+    operations: Sequence[Operation], model: Model, configurations: int = _CONFIGURATIONS_TOTAL
+) -> Outcome | None:
     """Search within an explanation's budget. Return the outcome if it is "not linearizable", and otherwise None."""
-    meter = Meter(_CONFIGURATIONS_TOTAL, _BYTES_MAX, now_s() + 3600)
+    meter = Meter(configurations, _BYTES_MAX, now_s() + 3600)
     outcome = search(compile_problem(operations, model), meter)
     return outcome if outcome.valid is False else None

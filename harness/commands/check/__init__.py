@@ -247,9 +247,9 @@ def _check_task(args: argparse.Namespace, task: one.Task) -> int:
     try:
         checked = one.check(args, task)
     except HistoryError as error:
-        draft = one.converter_for(error, args, task)
-        if draft:
-            error.args = (f"{error}\n\n{draft}",)
+        message, layout_help = one.with_layout_help(error, args, task)
+        if layout_help:
+            error.args = (f"{message}\n\n{layout_help}",)
         raise
     # Print the verdict. With --json, standard output is left to the JSON object.
     one.tell(checked, to_stderr=args.json)

@@ -15,7 +15,7 @@ from splitbrain.checkers.history import NoHistoryError
 from splitbrain.checkers.verdict import worst
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.commands.check.one import Checked, Task, check, converter_for
+from splitbrain.harness.commands.check.one import Checked, Task, check, with_layout_help
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 _MAY_BE_PARTS = (
@@ -68,7 +68,7 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     faulty: list[_Unchecked] = []  # histories that could not be checked
     surprises: list[str] = []  # verdicts that differ from those of --expect
     noted: set[str] = set()  # the notes that were already printed
-    draft = ""  # a converter for the first file that needs one
+    draft = ""  # the help on the layout of the first file that needs one
     for task in tasks:
         name = task.path if folder is None else task.path.relative_to(folder)
         has_expectation = task.expected is not None
@@ -77,8 +77,9 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         except HistoryError as error:
             if has_expectation:
                 raise
-            unchecked = _Unchecked(name, reason=str(error).removeprefix(f"{task.path}: "))
-            draft = draft or converter_for(error, args, task)
+            message, layout_help = with_layout_help(error, args, task)
+            unchecked = _Unchecked(name, reason=message.removeprefix(f"{task.path}: "))
+            draft = draft or layout_help
             if isinstance(error, NoHistoryError) and _may_skip(task):
                 skipped.append(unchecked)
             else:

@@ -158,17 +158,18 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     )
 
 
-def converter_for(error: HistoryError, args: argparse.Namespace, task: Task) -> str:
-    """Return the draft of a converter, if that is the way out of this error; else ""."""
+def with_layout_help(error: HistoryError, args: argparse.Namespace, task: Task) -> tuple[str, str]:
+    """Return the message of an error and, if it refuses a layout, the table of the columns with a converter."""
     from splitbrain.checkers.formats import unpack  # noqa: PLC0415 - only for an error
-    from splitbrain.checkers.interpret import converter_draft  # noqa: PLC0415
+    from splitbrain.checkers.interpret import layout_help  # noqa: PLC0415
 
     message = str(error)
-    if args.convert is not None or not converter_draft.may_need_converter(message):
-        return ""
+    if args.convert is not None or not layout_help.is_about_layout(error):
+        return message, ""
+    mapping = mapping_of(args.field or ())
     piped_text = piped_text_of(error)
     if piped_text:
-        return converter_draft.draft_for(message, piped_text, "standard input")
+        return layout_help.with_help(error, piped_text, "standard input", mapping)
 
     files: list[Place] = list(task.files)
     for path in task.joined:
@@ -177,12 +178,12 @@ def converter_for(error: HistoryError, args: argparse.Namespace, task: Task) -> 
     named = [file for file in files if str(file) in message]
     file = (named or files or [task.path])[0]
     if not file.is_file():  # a pipe cannot be read a second time
-        return ""
+        return message, ""
     try:
         data = unpack.read_text(file, str(file)).data
     except (OSError, HistoryError):
-        return ""
-    return converter_draft.draft_for(message, data, str(file))
+        return message, ""
+    return layout_help.with_help(error, data, str(file), mapping)
 
 
 def _explain(args: argparse.Namespace, history: History, trials: Sequence[Trial]) -> tuple[str, ...]:

@@ -63,13 +63,6 @@ def scan(result, **fields):
 
 #: Each case makes either twin. If a message offers a choice, the pattern selects the options that are true of them.
 CASES = {
-    "names and times": (lambda bad: renamed(spans(*overwrite(bad)), f="cmd", start="t0", end="t1"), ""),
-    "name of a record": (lambda bad: renamed(spans(*overwrite(bad)), f="cmd"), ""),
-    "types of events": (
-        lambda bad: renamed(events(*overwrite(bad), types=("req", "resp")), type="phase"),
-        "",
-    ),
-    "value": (lambda bad: renamed(events(*overwrite(bad)), value="payload"), "value="),
     "key": (lambda bad: renamed(spans(*overwrite(bad), op("get", key="j")), key="obj"), "key="),
     "status code": (lambda bad: spans(*refusal(bad, "rc", 0, 17)), "=fail"),
     "status word": (lambda bad: spans(*refusal(bad, "state", "committed", "rolled_back")), "=fail"),

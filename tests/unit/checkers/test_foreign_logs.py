@@ -130,8 +130,8 @@ def test_a_constant_field_may_be_the_key(run):
 
 def test_a_return_code_is_not_drafted_as_a_time(run):
     _, output = run("a.log", "ts=1 op=put key=a data=1 ret=0\nts=2 op=get key=a data=1 ret=0\n")
-    assert '"end": decide(' in output
-    assert 'what "ret" means' in output
+    assert '"end": TODO' in output
+    assert re.search("# ret +unused", output)
 
 
 @pytest.mark.parametrize(
@@ -266,7 +266,7 @@ def test_an_open_transaction_has_an_answer_for_each_meaning(converted, options, 
     ],
 )
 def test_one_known_verb_shows_the_column_of_operations(run, name, text, verb):
-    assert f'if name == "{verb}":' in run(name, text)[1]
+    assert re.search(f'# (verb|cmd) +f +"{verb}"', run(name, text)[1])
 
 
 def test_an_unsupported_operation_points_to_a_model_of_ones_own(converted):
@@ -326,16 +326,15 @@ def lines_of(records):
 def test_the_draft_for_a_log_without_times_counts_and_keeps_a_null_result(run, tmp_path):
     _, output = run("a.jsonl", lines_of(UNTIMED))
     source = "".join(re.findall(r"(?m)^  \| (.*\n)", output))
-    source = re.sub(r"decide\('the time.*(next\(steps\)).*'\)", r"\1", source)
-    source = re.sub(r"decide\('read, write.*?'\)", '"read"', source)
-    source = re.sub(r"decide\('its argument.*?'\)", "None", source)
+    source = re.sub('("start"|"end"): TODO', r"\1: next(steps)", source).replace("TODO", '"read"')
+    source += "import itertools\nsteps = itertools.count()\n"
     (tmp_path / "layout.py").write_text(source)
     assert run("a.jsonl", lines_of(UNTIMED), "--convert", f"{tmp_path}/layout.py:convert")[0] == 1
 
 
 def test_a_draft_does_not_take_the_bounds_of_a_range_for_times(run):
     scan = {"session": 1, "op": "range", "start": "a", "end": "b", "result": {"a": 1}}
-    assert 'what "start" means' in run("a.jsonl", lines_of([*UNTIMED, scan]))[1]
+    assert re.search("# start +unused", run("a.jsonl", lines_of([*UNTIMED, scan]))[1])
 
 
 def test_plain_json_is_not_described_with_keywords(run):
@@ -358,7 +357,7 @@ def test_a_read_without_a_key_among_keyed_writes_is_not_blamed(converted, seen, 
 def test_a_draft_has_a_column_that_is_always_empty(run):
     code, output = run("log.csv", "date,verb,path,body,response\nMon,PUT,/a,1,\nTue,GET,/a,,\n")
     assert code == 254
-    assert '"response"' in output.partition("A converter for this file")[2]
+    assert 'record.get("response")' in output
 
 
 PUT_X = {"f": "put", "value": "x"}

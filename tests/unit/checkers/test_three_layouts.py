@@ -186,8 +186,8 @@ def test_a_promised_verdict_is_that_of_the_command(layout, records, tmp_path, ca
         assert main(["check", str(path), *shlex.split(option)]) == (verdict == "invalid")
 
 
-def test_a_whole_document_is_proposed_as_the_value(layout):
-    with pytest.raises(HistoryError, match=r"value=body$"):
+def test_a_document_in_a_field_of_another_name_is_named(layout):
+    with pytest.raises(HistoryError, match="unused fields: body"):
         verdict_of([op("put", "k", body={"a": 1, "b": 2}), op("get", "k", body={"a": 1})], layout)
 
 

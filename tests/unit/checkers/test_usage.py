@@ -132,7 +132,6 @@ def test_a_field_whose_meaning_is_certain_is_used(lines, valid):
             "valid",
         ),
         (events(("write", 1, {}), ("read", 1, {"result": 3})), "result=result", "invalid"),
-        (events(("write", None, {}, {"data": 1}), ("read", None, {"data": 1})), "value=data", "valid"),
     ],
 )
 def test_a_field_that_could_change_the_verdict_is_refused_with_a_mapping(lines, mapping, valid):

@@ -11,13 +11,14 @@ from splitbrain.checkers.check import check
 from splitbrain.checkers.etcd import replay
 from splitbrain.checkers.etcd.check import check_etcd
 from splitbrain.checkers.interpret import etcd
+from splitbrain.checkers.interpret.parsed_origin import parsed_history
 from tests.support.etcd_reports import COMPACTED, FUTURE, Server, generate, is_linearizable, put, txn, write
 from tests.tiers import cases
 
 
 def verdict_of(operations, watches=(), **options):
     located = ([etcd.Located(one, "record") for one in records] for records in (operations, watches))
-    return check_etcd(etcd.read_report(*located, "report").history("report", "auto"), **options)
+    return check_etcd(parsed_history(etcd.read_report(*located, "report"), "report", "auto"), **options)
 
 
 def sequential(*requests):

@@ -180,9 +180,16 @@ def test_a_wrong_result_names_its_line(returned, message):
         check(io.StringIO("first\nsecond\n"), convert={"second": returned}.get)
 
 
+def test_a_log_needs_no_final_newline():
+    text = LAYOUTS["proxy.log"][0].replace("SEEN", "2")
+    clean = check(io.StringIO(text), convert=from_access_log)
+    assert check(io.StringIO(text.rstrip()), convert=from_access_log).lines() == clean.lines()
+
+
 def test_neither_a_truncated_nor_a_skipped_log_passes():
     text = LAYOUTS["proxy.log"][0].replace("SEEN", "2")
-    assert check(io.StringIO(f"{text}2026-"), convert=from_access_log).valid == "unknown"
+    with pytest.raises(HistoryError, match="line"):
+        check(io.StringIO(f"{text}2026-"), convert=from_access_log)
     with pytest.raises(HistoryError, match="no operation for any record"):
         check(io.StringIO(text), convert=lambda _: None)
 

@@ -1,14 +1,12 @@
 """Columns of whole operations that the readers could mistake, and the converter that is drafted for unknown ones."""
 
-import re
-
 import pytest
 
 import splitbrain
 from splitbrain import HistoryError
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.harness.cli import main
-from tests.support.layouts import text_of, verdict_of
+from tests.support.layouts import completed, text_of, verdict_of
 
 pytestmark = pytest.mark.filterwarnings("ignore:weak pass")
 
@@ -71,14 +69,9 @@ def test_a_drafted_converter_gives_the_verdict_once_its_decisions_are_made(tmp_p
     (unfinished := tmp_path / "unfinished.py").write_text(draft)
     assert main([*command, f"{unfinished}:convert"]) == 254
 
-    draft = re.sub(r"(?m)^ +decide\('what .*\n", "", draft)
-    draft = re.sub(r"decide\('the time.*?; perhaps (.*)'\)", r"\1", draft)
-    for question, column in (
-        ("the client", "terminal"),
-        ("the key", "id"),
-        ("what it", "rows"),
-    ):
-        draft = re.sub(rf"decide\('{question}.*?'\)", f'cell(record, "{column}")', draft)
+    columns = {"process": "record['terminal']", "key": "json.loads(record['id'] or 'null')", "type": "'ok'"}
+    columns |= {"result": "json.loads(record['rows'] or 'null')"}
+    draft = completed(draft, columns | dict.fromkeys(("start", "end"), "'2000-01-01T' + record['time']"))
     (finished := tmp_path / f"finished{code}.py").write_text(draft)
     assert main([*command, f"{finished}:convert"]) == code
 

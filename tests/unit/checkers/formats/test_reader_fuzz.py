@@ -10,6 +10,7 @@ from splitbrain.checkers.formats.jsonl import parse_lines
 from splitbrain.checkers.interpret import readers
 from splitbrain.checkers.interpret.fields import NO_MAPPING
 from splitbrain.checkers.interpret.maps import read_parsed
+from splitbrain.checkers.interpret.parsed_origin import parsed_history
 
 VALUES = (
     *(0, 1, -1, 12, "a", "é", "", None, True, False, 1.0, 1.5, "3", "\u2028", 1 << 70, 1e300),
@@ -112,7 +113,7 @@ def text_of(rng, rows):
 def result(read):
     """Operations and notes, or that there are none."""
     try:
-        history = read().history("h", "auto")
+        history = parsed_history(read(), "h", "auto")
         return repr(history.operations), history.notes, history.timed
     except HistoryError:
         return "refused"

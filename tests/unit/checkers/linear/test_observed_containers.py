@@ -43,6 +43,23 @@ def test_many_concurrent_operations_need_few_steps(model, seed):
     assert check(rows, model, budget=Budget(configurations=200_000)).valid == "valid"
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_peeks_guide_the_search_of_a_long_queue(seed):
+    rng, held, rows = random.Random(seed), [], []
+    for turn in range(50, 1050):
+        [f] = rng.choices(("enqueue", "dequeue", "peek"), (5, 4, 1))
+        row = {"f": f, "start": 10 * turn - rng.randrange(25), "end": 10 * turn + rng.randrange(25)}
+        if f == "enqueue":
+            row["value"] = turn
+            held.append(turn)
+        else:
+            row["result"] = held[0] if held else None
+        if f == "dequeue":
+            del held[:1]
+        rows.append(row)
+    assert check(rows, "fifo-queue", budget=Budget(configurations=100_000)).valid == "valid"
+
+
 @pytest.mark.integration
 @pytest.mark.parametrize("model", NEXT)
 def test_short_histories_agree_with_the_oracle(model, monkeypatch):

@@ -18,7 +18,9 @@ from splitbrain.checkers import (
 )
 from splitbrain.checkers.compiled import zones
 from splitbrain.checkers.compiled.zones import FITS, NOT_UNIQUE, UNPLACED, VIOLATION, check_order
+from splitbrain.checkers.interpret.in_memory import history_of
 from splitbrain.checkers.linear.columns import columns_of, from_events
+from splitbrain.checkers.linear.explain import impossibility
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.linear.registers import OrderError, solve
@@ -311,6 +313,28 @@ def test_a_long_history_end_to_end():
     verdict = check_linearizable(lines, "etcd-register")
     assert (verdict.valid, verdict.failing_keys) == ("invalid", ('"x"',))
     assert any("[150002..150003]" in line for line in verdict.evidence)
+
+
+def test_a_short_history_of_many_clients_is_explained_without_a_long_search(monkeypatch):
+    meters = []
+
+    class Meter(impossibility.Meter):
+        def __init__(self, configurations, *limits):
+            super().__init__(configurations, *limits)
+            meters.append(self)
+
+    monkeypatch.setattr(impossibility, "Meter", Meter)
+    rng, value, rows = random.Random(1), None, []
+    for turn in range(50, 650):
+        f = rng.choice(("read", "write"))
+        value = turn if f == "write" else value
+        rows.append(
+            {"f": f, "value": value, "start": turn - rng.randrange(50), "end": turn + rng.randrange(50)}
+        )
+    rows[-1] |= {"f": "read", "value": next(row["value"] for row in rows if row["f"] == "write")}
+    verdict = check_linearizable(history_of(rows), "etcd-register", confirm="none")
+    assert (verdict.valid, "have no valid order" in str(verdict.evidence)) == ("invalid", True)
+    assert 0 < sum(meter.used for meter in meters) < 100_000
 
 
 def test_many_keys_with_values_written_twice():
