@@ -78,9 +78,8 @@ def design_of(config: Config, record: RunRecord) -> Design:
     """Return the design of a system, from the moment at which its cluster is ready."""
     system, facts = system_of(config), record.facts
     failover_s, restart_s = config.failover_s, config.restart_s
-    if (
-        system.adapter is not None and record.faults
-    ):  # a fault plan has times of its own, so nothing was fitted
+    # A fault plan has times of its own, so the adapter's are not in its settings.
+    if system.adapter is not None and record.faults:
         if failover_s is None:
             failover_s = system.adapter.failover_s
         if restart_s is None and scope_of([fault.event for fault in record.faults], record.nodes).restarted:

@@ -325,7 +325,6 @@ class RealCluster(RealTarget, OptionalFeatures):
         return 0.0
 
     def role_changes(self) -> Sequence[NodeEvent]:
-        # With a leader for each shard, several simultaneous leaders are normal.
         return self.events.role_changes
 
     def keep_data(self, *, has_failed: bool) -> None:
