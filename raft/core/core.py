@@ -166,6 +166,8 @@ class Core(Membership, Elections, Reads):
         for progress in role.progress.values():
             if progress.is_recovering and progress.snapshot is None and not self._lags(progress):
                 progress.is_recovering = False
+        if self.config.goal is not None:
+            self._pursue_goal(role, self.config.goal)  # a new voter may have become silent
         if self.options.promotes_learners and self.config.learners:
             self._promote_learners(role)
 

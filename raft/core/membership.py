@@ -6,11 +6,13 @@ leader that is not part of that one continues, without counting itself, until it
 change that affects only learners (members that receive the log but do not vote) takes one entry.
 
 A node that waits to join gives no vote until it has a configuration. If the joint configuration needed its vote, a
-leader that stepped down before reaching it would have no successor. So unless a majority of the new voters has the
-active configuration, a third entry comes first. It adds the new nodes as learners, and records the request as its
-`goal` (thesis 4.2.1). Any leader continues once that majority has the entry, and a later request replaces the goal.
+leader that failed before reaching it would have no successor. So a third entry may come first. It adds the new nodes
+as learners, and records the request as its `goal` (thesis 4.2.1).
 
     voters a  ->  voters a, learner b, goal (a, b)  ->  voters a, b, outgoing a  ->  voters a, b
+
+Any leader continues once each new node has that entry or is silent, and a majority of the new voters has it. If silent
+nodes leave no such majority, the change keeps waiting, and a later request may replace it.
 
 In a joint `Config`, `voters` are the new voters and `outgoing` the old ones. `_configs` lists (log index,
 configuration) pairs, so `_configs[-1][0] > commit_index` means that the active configuration is not committed yet.
@@ -61,22 +63,36 @@ class Membership(Snapshots):
         assert isinstance(self.role, Leader), "any other node refuses"
         if new.voters == self.voters:
             return self._append_config(new)
-        if self._can_elect(self.role, new.voters):
+        if self._are_ready(self.role, new.voters):
             return self._append_joint(new)
         waiting = tuple(name for name in new.members if name not in self.voters)
         return self._append_config(Config(self.voters, (), waiting, known, goal=new))
 
+    def _are_ready(self, role: Leader, voters: Sequence[NodeId]) -> bool:
+        """Whether these nodes may become the voters now."""
+        return self._can_elect(role, voters) and not self._awaits_new_voter(role, voters)
+
     def _can_elect(self, role: Leader, voters: Sequence[NodeId]) -> bool:
-        """Whether a majority of these nodes is known to have the active configuration, and so gives votes."""
-        informed = [
-            name for name, progress in role.progress.items() if progress.match_index >= self.config_index
-        ]
-        return sum(name in informed for name in voters) >= majority(len(voters))
+        """Whether a majority of these nodes gives votes."""
+        return sum(self._is_informed(role, name) for name in voters) >= majority(len(voters))
+
+    def _awaits_new_voter(self, role: Leader, voters: Sequence[NodeId]) -> bool:
+        """Whether one of these nodes is no voter yet, lacks the active configuration, and may still get it."""
+        for name in voters:
+            if name in self.voters or self._is_informed(role, name):
+                continue
+            if name not in role.progress or not self._is_silent(role.progress[name]):
+                return True
+        return False
+
+    def _is_informed(self, role: Leader, name: NodeId) -> bool:
+        """Whether a node is known to have the active configuration, and so gives votes."""
+        return name in role.progress and role.progress[name].match_index >= self.config_index
 
     def _pursue_goal(self, role: Leader, goal: Config) -> None:
         """Continue a change that has waited for its voters, if they are ready."""
         is_committed = self.config_index <= self.commit_index
-        if is_committed and self._may_change_config() and self._can_elect(role, goal.voters):
+        if is_committed and self._may_change_config() and self._are_ready(role, goal.voters):
             self._append_joint(goal)
 
     def _append_joint(self, new: Config) -> Index:
@@ -90,7 +106,7 @@ class Membership(Snapshots):
             return "this node is not the leader"
         if not new.voters or set(new.voters) & set(new.learners):
             return "a cluster needs voters, and no node can be both voter and learner"
-        if self.config.outgoing or self._configs[-1][0] > self.commit_index:
+        if self.config.outgoing or self._configs[-1][0] > self.commit_index or self._is_nearing_goal(role):
             return CHANGE_IN_PROGRESS
         if not self._may_change_config():
             return "the leader has not committed an entry of its own term yet"
@@ -98,6 +114,13 @@ class Membership(Snapshots):
             if name in self.config.learners and self._lags(role.progress[name]):
                 return f"{name} has not caught up yet and would hold up every commit"
         return None
+
+    def _is_nearing_goal(self, role: Leader) -> bool:
+        """Whether a change waits for its voters, but can continue without any that is silent."""
+        goal = self.config.goal
+        if goal is None:
+            return False
+        return self._can_elect(role, goal.voters) or self._awaits_new_voter(role, goal.voters)
 
     def _may_change_config(self) -> bool:
         """Whether an entry of the current term is committed."""

@@ -6,7 +6,17 @@ and all reads in each of them. `commits` is true if a new entry reaches every me
 
 import pytest
 
-from splitbrain.raft.core import Config, RequestVote, VoteReply
+from splitbrain.raft.core import (
+    AppendEntries,
+    Config,
+    Entry,
+    EntryKind,
+    InstallSnapshot,
+    ReadIndexReply,
+    RequestVote,
+    VoteReply,
+)
+from splitbrain.raft.core.membership import CHANGE_IN_PROGRESS
 from tests.support.raft_cores import Cores
 
 BOTH = pytest.mark.parametrize("pre_vote", [True, False])
@@ -127,6 +137,23 @@ def test_the_only_node_that_reaches_a_majority_is_elected():
     assert cluster.run(5_000, lambda: cluster.leaders == ["e"])
 
 
+def test_a_leader_that_restarts_at_once_is_replaced_within_an_election_timeout():
+    cluster = led_by_a("ab")
+    cluster.start("a")
+    assert cluster.run(310, lambda: cluster.leaders)
+
+
+def test_followers_stop_naming_a_leader_that_is_gone():
+    """Thesis 6.2: they would send clients there. No successor can be elected, and the learner never campaigns."""
+    cluster = led_by_a("ab", "c")
+    change(cluster, "ab", "c")
+    cluster.run(100)
+    cluster.kill("a")
+    cluster.run(310)
+    assert cluster["b"].leader is None
+    assert cluster["c"].leader is None
+
+
 def test_the_restart_of_a_follower_causes_no_election():
     cluster = led_by_a()
     cluster.start("c")
@@ -185,6 +212,47 @@ def test_entries_that_are_overwritten_before_their_sync_are_not_counted():
     cluster.heal()
     assert cluster.commits()
     assert b"lost" not in [entry.data for entry in cluster["a"].log.entries]
+
+
+def test_a_deposed_leader_does_not_count_its_late_sync():
+    cluster = led_by_a()
+    cluster.isolate("a")
+    index = cluster.write("a")
+    cluster.deliver(VoteReply("b", "a", 2, granted=False))
+    cluster.sync("a")
+    assert cluster["a"].commit_index < index
+    cluster.heal()
+    assert cluster.commits()
+
+
+def test_an_entry_that_is_replaced_and_restored_before_one_sync_survives_a_restart():
+    """Three leaders in turn write to the same index of e, whose disk is slow."""
+    cluster = led_by_a("abcde")
+    first, second = Entry(2, 1, EntryKind.COMMAND, b"first"), Entry(2, 2, EntryKind.NOOP)
+    for leader, term, entry in [("a", 1, first), ("b", 2, second), ("a", 3, first)]:
+        cluster.deliver(AppendEntries(leader, "e", term, 1, 1, 1, 0, (entry,)))
+    assert not [message for message in cluster.network if message.src == "e" and message.index == 2]
+    cluster.sync("e")
+    cluster.start("e")
+    assert cluster["e"].log.entries[-1] == first
+
+
+def test_a_rejection_that_its_successor_has_overtaken_does_no_harm():
+    cluster = led_by_a()
+    cluster.kill("b")
+    cluster.write("a")
+    index = cluster.write("a")
+    early, late = (message for message in cluster.network if message.dst == "c")
+    cluster.deliver(late)
+    cluster.sync("c")
+    rejection = cluster.network[-1]
+    assert not rejection.ok
+    assert cluster.run(10, lambda: cluster.applied["a"] == index)
+    cluster.deliver(rejection)
+    cluster.deliver(early)
+    assert cluster["a"].commit_index == index
+    assert cluster.commits()
+    assert cluster["a"].role.progress["c"].state == "replicate"
 
 
 @pytest.mark.parametrize("is_idle", [True, False])
@@ -297,6 +365,69 @@ def test_a_follower_is_sent_entries_again_after_a_snapshot_of_the_whole_log():
     assert cluster["a"].role.progress["c"].state == "replicate"
 
 
+def test_a_follower_whose_full_window_was_lost_and_compacted_catches_up_without_new_writes():
+    cluster = led_by_a(inflight_appends_max=2, snapshot_trailing=0)
+    cluster.isolate("c")
+    for _ in range(5):
+        write_and_compact(cluster)
+    cluster.heal()
+    assert cluster.run(200, lambda: cluster.applied["c"] == cluster.applied["a"])
+
+
+def test_a_late_acknowledgement_of_entries_ends_a_needless_snapshot():
+    cluster = led_by_a(inflight_appends_max=1, **SLOW_TRANSFER)
+    cluster.held = {("c", "a")}
+    index = cluster.write("a")
+    cluster.run(5)
+    cluster.compact("a", LARGE)
+    cluster["a"].role.progress["c"].rejected(index, 0)
+    assert cluster.run(60, lambda: cluster["a"].role.progress["c"].state == "snapshot")
+    cluster.held.clear()
+    assert cluster.run(10, lambda: cluster["a"].role.progress["c"].state == "replicate")
+    assert cluster.installs["c"] == 0
+
+
+def test_a_snapshot_after_each_entry_lets_every_node_restart():
+    """Thesis 5.1.3 recommends this setting for tests."""
+    cluster = led_by_a(snapshot_trailing=0)
+    for restarted in "cbacba":
+        assert cluster.commits()
+        for name in "abc":
+            cluster.compact(name)
+            cluster.sync(name)
+        cluster.start(restarted)
+    assert cluster.commits()
+
+
+def test_an_outgoing_voter_learns_a_joint_configuration_from_a_snapshot():
+    cluster = led_by_a(snapshot_trailing=0)
+    cluster.isolate("c")
+    cluster.change("a", "ab")
+    assert cluster.run(10, lambda: not cluster["a"].config.outgoing)
+    cluster.compact("b")
+    cluster.compact("a")
+    joint = cluster["a"].snapshot
+    cluster.deliver(
+        InstallSnapshot("a", "c", 1, joint.index, 1, joint.config, len(joint.data), 0, joint.data, 0)
+    )
+    cluster.sync("c")
+    cluster.start("c")
+    assert cluster["c"].config == Config(("a", "b"), ("a", "b", "c"))
+    cluster.heal()
+    assert cluster.commits()
+
+
+def test_a_change_that_waits_survives_in_a_snapshot():
+    cluster = led_by_a("a", "b", snapshot_trailing=0)
+    cluster.kill("b")
+    cluster.change("a", "ab")
+    write_and_compact(cluster)
+    cluster.sync("a")
+    cluster.start("a")
+    cluster.start("b")
+    assert cluster.run(1_000, lambda: cluster["b"].config == Config(("a", "b")))
+
+
 def test_a_new_leader_replaces_a_half_sent_snapshot():
     cluster = led_by_a(**SLOW_TRANSFER)
     cluster.kill("c")
@@ -375,6 +506,63 @@ def test_a_change_survives_an_outage_at_each_of_its_steps(old, new):
         assert cluster.commits(), ms
 
 
+@pytest.mark.parametrize("new", ["abcd", "abcde", "abd", "bcd", "bcde", "cde"])
+@pytest.mark.parametrize("failed", "abcd")
+def test_a_change_survives_the_loss_of_any_node_at_each_of_its_steps(new, failed):
+    """Thesis 4.1 and 4.2.4: majorities of the old and the new voters suffice, even if that needs a new node's vote.
+
+    A leader that survives the loss restarts, so that an election is always needed.
+    """
+    for ms in range(12):
+        cluster = led_by_a("abc", "de")
+        cluster.change("a", new)
+        cluster.run(ms)
+        cluster.kill(failed)
+        cluster.run(20)
+        if "a" in cluster.cores:
+            cluster.start("a")
+        assert cluster.commits(), ms
+
+
+def test_a_new_voter_with_a_long_way_to_go_delays_no_commit():
+    """Thesis 4.2.1: an old voter fails while the new one receives a snapshot."""
+    cluster = led_by_a("abc", "d", **SLOW_TRANSFER)
+    write_steadily(cluster, 100)
+    cluster.change("a", "abcd")
+    cluster.run(20)
+    cluster.kill("c")
+    index = cluster.write("a")
+    assert cluster.run(10, lambda: cluster.applied["a"] >= index)
+    assert cluster.run(1_000, lambda: cluster["d"].config == Config(("a", "b", "c", "d")))
+
+
+def test_a_new_voter_does_not_make_the_leader_step_down_before_it_could_answer():
+    cluster = led_by_a("a", "b")
+    cluster.run(1_000)
+    change(cluster, "ab")
+    cluster.run(1_000)
+    assert cluster["a"].term == 1
+
+
+def test_a_change_to_the_present_members_changes_nothing():
+    cluster = led_by_a()
+    change(cluster, "abc")
+    assert cluster.commits()
+    assert cluster["a"].term == 1
+
+
+def test_writes_that_follow_the_removal_of_their_leader_need_the_new_majority():
+    cluster = led_by_a()
+    cluster.change("a", "bc")
+    cluster.run(10, lambda: not cluster["a"].config.outgoing)
+    cluster.isolate("c")
+    index = cluster.write("a")
+    cluster.run(100)
+    assert cluster["a"].commit_index < index
+    cluster.heal()
+    assert cluster.run(1_000, lambda: cluster.applied["c"] >= index)
+
+
 def test_a_removed_leader_is_elected_to_complete_its_removal():
     """Thesis 4.2.2: b needs the vote of a, whose log is longer."""
     cluster = led_by_a("ab")
@@ -404,8 +592,22 @@ def test_a_change_that_waits_can_be_withdrawn():
     cluster = led_by_a("a", "b")
     cluster.kill("b")
     cluster.change("a", "ab")
-    cluster.run(100)
+    cluster.run(400)
     change(cluster, "a")
+
+
+@pytest.mark.parametrize("is_down", [True, False])
+def test_a_change_that_will_complete_is_not_replaced(is_down):
+    cluster = led_by_a("abc", "d", **SLOW_TRANSFER)
+    write_steadily(cluster, 100)
+    if is_down:
+        cluster.kill("d")
+    cluster.change("a", "abcd")
+    while cluster["a"].is_changing_config:
+        assert cluster.change("a", "ab") == CHANGE_IN_PROGRESS
+        assert cluster.now_us < 2_000_000
+        cluster.run(1)
+    assert cluster["a"].config == Config(("a", "b", "c", "d"))
 
 
 def test_a_change_that_waits_is_not_replaced_by_automatic_promotions():
@@ -421,6 +623,17 @@ def test_a_voter_that_is_down_is_added_if_the_others_are_a_majority():
     cluster = led_by_a("abc", "d")
     cluster.kill("d")
     change(cluster, "abcd")
+
+
+def test_a_voter_that_was_added_while_down_counts_as_down_until_a_leader_reaches_it():
+    cluster = led_by_a("abc", "d")
+    cluster.kill("d")
+    change(cluster, "abcd")
+    cluster.kill("a")
+    cluster.start("d")
+    assert not cluster.run(2_000, lambda: cluster.leaders)
+    cluster.start("a")
+    assert cluster.commits()
 
 
 def test_no_change_makes_a_voter_that_was_never_reached_indispensable():
@@ -565,6 +778,28 @@ def test_a_transfer_outlasts_a_change_that_keeps_its_target():
     assert cluster["a"].role.transfer_to == "c"
 
 
+def test_an_election_ends_a_transfer():
+    cluster = led_by_a()
+    cluster.kill("c")
+    cluster.transfer("a", "c")
+    cluster.deliver(VoteReply("b", "a", 2, granted=False))
+    cluster["b"].election_us += 1_000_000
+    cluster["a"].election_us = cluster.now_us + 150_000
+    assert cluster.run(200, lambda: cluster.leaders == ["a"])
+    assert cluster.write("a") is not None
+
+
+def test_transfers_under_writes_lose_no_entry():
+    cluster = led_by_a("abcdefg")
+    for target in "bcdefga":
+        leader = cluster.leaders[0]
+        index = cluster.write(leader, target.encode())
+        cluster.transfer(leader, target)
+        assert cluster.run(20, lambda: cluster.applied[target] > index)  # noqa: B023
+        assert cluster.leaders == [target]
+    assert b"".join(entry.data for entry in cluster["a"].log.entries) == b"bcdefga"
+
+
 def test_no_transfer_to_a_learner():
     cluster = led_by_a("ab", "c")
     change(cluster, "ab", "c")
@@ -573,6 +808,8 @@ def test_no_transfer_to_a_learner():
 
 def test_a_new_voter_takes_over_in_the_joint_configuration_and_completes_it():
     cluster = led_by_a("abc", "d")
+    change(cluster, "abc", "d")
+    cluster.run(100)
     cluster.held = {("a", "b"), ("a", "c")}  # so that a cannot complete the change
     cluster.change("a", "bcd")
     cluster.transfer("a", "d")
@@ -610,6 +847,22 @@ def test_a_read_needs_only_a_majority():
     cluster.isolate("c")
     cluster.read("a")
     assert cluster.run(5, lambda: cluster.served)
+
+
+def test_a_repeated_request_of_a_follower_confirms_no_later_read():
+    cluster = led_by_a(follower_reads=True)
+    cluster.read("b")
+    cluster.sync("b")
+    request = cluster.network[-1]
+    assert cluster.run(10, lambda: cluster.served)
+    cluster.isolate("b")
+    cluster.write("a")
+    cluster.run(10)
+    cluster.read("b")
+    cluster.deliver(request)
+    cluster.run(10)
+    cluster.deliver(next(message for message in cluster.network if isinstance(message, ReadIndexReply)))
+    assert cluster.served == ["b"]
 
 
 def test_a_pending_read_is_served_when_the_quorum_shrinks():

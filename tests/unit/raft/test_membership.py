@@ -121,6 +121,7 @@ def test_a_joint_commit_needs_both_majorities_and_then_the_new_one_alone():
     assert core.config == Config(("a", "b", "c"), (), ("d", "e"), goal=Config(("a", "d", "e")))
     settle(core)
     ok(core, "d", 2)
+    ok(core, "e", 2)
     ok(core, "b", 2)
     assert core.config == Config(("a", "d", "e"), ("a", "b", "c"))
     ok(core, "d", 3)
