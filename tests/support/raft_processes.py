@@ -161,10 +161,15 @@ class Processes:
 
 @contextmanager
 def running(
-    directory: Path, size: int = 3, *flags: str, tls: ssl.SSLContext | None = None
+    directory: Path,
+    size: int = 3,
+    *flags: str,
+    tls: ssl.SSLContext | None = None,
+    launcher: Sequence[str] = (),
 ) -> Iterator[Processes]:
     """A cluster that is gone afterwards."""
     cluster = Processes(directory, size, flags, tls)
+    cluster.launcher = launcher
     try:
         for name in cluster.names:
             cluster.start(name)

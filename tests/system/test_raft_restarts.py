@@ -1,8 +1,10 @@
-"""Three processes on loopback, `kill -9` of the leader again and again under load, and a judged history."""
+"""Three processes on loopback, restarts under load, and a judged history: `kill -9` of the leader, and an upgrade."""
 
 import asyncio
 import itertools
 import signal
+import subprocess
+import sys
 import time
 
 import msgspec
@@ -17,6 +19,7 @@ from splitbrain.harness.systems import by_name
 from splitbrain.harness.verdict import judge
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from tests.support.comparison.versions import RELEASES, MissingCommit, source_of
 from tests.support.raft_processes import Processes, running
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
@@ -24,6 +27,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 ROUNDS = 5
 ROUND_MS = 4_000
 DOWN_MS = 1_500
+SYSTEM = by_name("raft")
 
 
 class Loopback:
@@ -116,44 +120,72 @@ class Loopback:
         self._processes.running[node].send_signal(signal.SIGCONT)
 
 
+class Upgrading(Loopback):
+    """A kill is a SIGTERM to the named node, as an operator would send."""
+
+    async def kill(self, node):
+        await asyncio.to_thread(self._processes.leader)
+        assert await asyncio.to_thread(self._processes.terminate, node) == 0
+
+
 class Quiet:
     def update(self, *_):
         pass
 
 
-@pytest.mark.long
-def test_five_times_kill_9_of_the_leader_under_load(tmp_path, capsys):
-    """The register workload is judged valid, and nothing that was acknowledged is lost."""
+def run_with_kills(cluster, faults, folder):
+    """Run the register workload with one kill in each round. It must be valid, and make progress after each kill."""
     config = Config(
-        nodes=3, concurrency=10, rate_hz=100, time_limit_s=(ROUNDS + 1) * ROUND_MS / 1000, faults=(), seed=5,
+        nodes=3, concurrency=10, rate_hz=100, time_limit_s=(len(faults) + 1) * ROUND_MS / 1000, faults=(), seed=5,
         op_timeout_ms=3000,
     )  # fmt: skip
-    plan = plans.draw(config)
     kills = tuple(
         FaultEvent(
-            id=f"kill-{number}",
-            start_ms=number * ROUND_MS,
-            stop_ms=number * ROUND_MS + DOWN_MS,
-            fault=Kill(aim="leader", nodes=("n1",)),
+            id=f"kill-{number}", start_ms=number * ROUND_MS, stop_ms=number * ROUND_MS + DOWN_MS, fault=fault
         )
-        for number in range(1, ROUNDS + 1)
+        for number, fault in enumerate(faults, 1)
     )
-    plan = msgspec.structs.replace(plan, faults=kills)
-    system = by_name("raft")
-    with running(tmp_path, 3, "--snapshot-entries", "200") as processes:
-        cluster = Loopback(processes, system.service)
-        recorder = Recorder(tmp_path / "history.jsonl", model="etcd-register", now_ns=cluster.now_ns)
-        record = run(plan, cluster, system, recorder, Quiet())
-        recorder.close()
+    plan = msgspec.structs.replace(plans.draw(config), faults=kills)
+    recorder = Recorder(folder / "history.jsonl", model="etcd-register", now_ns=cluster.now_ns)
+    record = run(plan, cluster, SYSTEM, recorder, Quiet())
+    recorder.close()
     checks = judge.judge(recorder.ops, plan.config, recorder, record)
     assert [(check.name, check.valid) for check in checks if check.valid != "valid"] == [], checks
-    assert len(cluster.downtimes_s) == ROUNDS
-    assert sum(fault.started_ns is not None for fault in record.faults) == ROUNDS
+    assert sum(fault.started_ns is not None for fault in record.faults) == len(faults)
     # A busy machine does not come to all that is asked for, but to something after each kill.
     kills_ns = sorted(fault.started_ns for fault in record.faults)
     for since_ns, until_ns in itertools.pairwise([0, *kills_ns, float("inf")]):
         assert sum(op.type == "ok" and since_ns < op.time_ns < until_ns for op in recorder.ops) > 5
     assert recorder.count("ok") > 200
+    return recorder
+
+
+@pytest.mark.long
+def test_five_times_kill_9_of_the_leader_under_load(tmp_path, capsys):
+    with running(tmp_path, 3, "--snapshot-entries", "200") as processes:
+        cluster = Loopback(processes, SYSTEM.service)
+        recorder = run_with_kills(cluster, [Kill(aim="leader", nodes=("n1",))] * ROUNDS, tmp_path)
+    assert len(cluster.downtimes_s) == ROUNDS
     ok, info = recorder.count("ok"), recorder.count("info")
     with capsys.disabled():
         print(f"\n{ok} ok, {info} info; seconds without a leader: {cluster.downtimes_s}")
+
+
+@pytest.mark.long
+def test_the_last_release_is_upgraded_node_by_node_under_load(tmp_path):
+    """Snapshots are so frequent that each upgraded node needs one."""
+    try:
+        source = source_of(RELEASES[-1])
+    except MissingCommit as error:
+        pytest.skip(str(error))
+    in_release = ["env", f"--chdir={source}"]
+    locate = [sys.executable, "-c", "import splitbrain.raft; print(splitbrain.raft.__file__)"]
+    assert subprocess.check_output([*in_release, *locate], text=True).startswith(str(source))
+    flags = ["--snapshot-entries=20", "--snapshot-trailing=0"]
+    with running(tmp_path, 3, *flags, launcher=in_release) as processes:
+        processes.launcher = ()
+        released = set(processes.running.values())
+        kills = [Kill(aim="named", nodes=(name,)) for name in processes.names]
+        run_with_kills(Upgrading(processes, SYSTEM.service), kills, tmp_path)
+        assert released.isdisjoint(processes.running.values())
+        assert [processes.call(name, "GET", "/health").status for name in processes.names] == [200] * 3
