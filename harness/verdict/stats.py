@@ -1,7 +1,7 @@
 """The check `stats`: every kind of operation must succeed at least once.
 
 A history in which every write failed is linearizable, but has tested nothing. So it is unknown. So is a
-run in which only the final reads succeeded.
+run in which nothing succeeded until the load was over.
 """
 
 from __future__ import annotations
@@ -37,9 +37,11 @@ def stats_of(run: FinishedRun) -> Check:
     load_ns = min(run.record.end_ns, round(1e9 * run.config.time_limit_s))
     note = lasting_fault_note(run.record.faults, load_ns)
     load = [op for op in run.ops[: run.record.final_index] if isinstance(op.process, int)]
+    if run.record.faults and not run.record.is_test_driven:  # the last heal may release waiting requests
+        load = [op for op in load if op.type != "ok" or op.time_ns <= load_ns]
     if load and not any(op.type == "ok" for op in load) and any(op.type == "ok" for op in run.ops):
         required = load
-        note = "; ".join(filter(None, ["this does not count the final reads", note]))
+        note = "; ".join(filter(None, ["this does not count what succeeded after the load", note]))
     return check_operations(required, run.record.node_errors, possible_refusals(run.record.facts), note)
 
 

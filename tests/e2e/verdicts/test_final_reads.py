@@ -47,6 +47,18 @@ def test_a_load_without_a_success_is_no_pass_although_the_final_reads_succeed(cl
     assert done.json["code"] == "no-success"
 
 
+@pytest.mark.parametrize("workload", ["register", "unique-ids"])
+def test_requests_that_succeed_only_after_the_load_are_no_pass(cli, tmp_path, workload):
+    latency = {"fault": "latency", "delay_ms": 200, "aim": "all", "nodes": ["n1", "n2", "n3", "n4", "n5"]}
+    (tmp_path / "slow.json").write_text(
+        json.dumps([{"id": "a", "start_ms": 0, "stop_ms": 5000, "fault": latency}])
+    )
+    load = ("--workload", workload, "--time-limit", 5, "--seed", 1)
+    done = cli("run", *load, "--fault-plan", "slow.json", "--json", cwd=tmp_path)
+    assert done.json["ok"] > 0
+    assert done.json["code"] == "no-success"
+
+
 def test_final_reads_alone_are_no_pass(tmp_path):
     config = splitbrain.Config(workload="bank", time_limit_s=0.01, rate_hz=1, faults=(), seed=1)
     run = splitbrain.run(config, store_in=tmp_path)
