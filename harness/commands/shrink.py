@@ -22,6 +22,7 @@ from splitbrain.harness.commands.recording import kept, new_run
 from splitbrain.harness.commands.run import add_node_flag
 from splitbrain.harness.config import addresses, durations
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError
+from splitbrain.harness.nightly import relocation
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report.artifacts import present
@@ -108,7 +109,8 @@ def main(args: argparse.Namespace) -> int:
 def _improve(folder: Path, reduction: Reduction, execution: Execution, display: _Display) -> bool:
     """Offer the result to a saved failure, and return whether its folder has got it."""
     try:
-        outcome = improvement.improve(corpus.read(folder), reduction, execution, display.print)
+        saved, is_accepted = corpus.read(folder), relocation.may_be_accepted(folder)
+        outcome = improvement.improve(saved, reduction, execution, display.print, is_accepted=is_accepted)
     except (ConfigError, SetupError) as error:  # the folder may be read-only, and the store has the result
         outcome = improvement.Improvement(False, str(error))
     change = "now has the shrunk plan; commit it" if outcome.is_saved else "keeps its plan"

@@ -39,7 +39,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.linear.anomalies import LOST_WRITE, RESURRECTED, STALE_READ
 from splitbrain.harness.nightly.findings import Finding
 from splitbrain.harness.nightly.settings import Settings
-from splitbrain.harness.record.circumstance import Circumstance
+from splitbrain.harness.record.circumstance import Circumstance, evident_difference, only_role
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature
@@ -164,30 +164,12 @@ def difference(finding: Finding, bug: Result, listed: str = "") -> str:
     assert finding.saved is not None, "only saved failures are accepted by their folders"
     saved = finding.saved.circumstances_of(listed)
     seen = bug.circumstances_of(bug.signature)
-    only_seen, only_saved = seen - saved, saved - seen
-    if Circumstance.NO_FAULT in only_seen:
-        return "it shows without faults"
     if listed:  # a listed signature is excused only as a consequence of the accepted bug
-        if Circumstance.WITHOUT_PANIC in only_seen:
+        if Circumstance.WITHOUT_PANIC in seen - saved:
             return "no panic precedes the crash"
-        if Circumstance.LOST_VALUE in only_saved:
+        if Circumstance.LOST_VALUE in saved - seen:
             return "the value that the read missed is not lost"
-    return difference_in_role(saved, seen, is_reproduced=finding.state != "not-reproduced")
-
-
-def difference_in_role(
-    saved: frozenset[Circumstance], seen: frozenset[Circumstance], *, is_reproduced: bool
-) -> str:
-    """The part of `difference` that concerns the node which gives the wrong answer."""
-    if _only_role(saved) is Circumstance.LEADER and Circumstance.FOLLOWER in seen:
-        return "a node that does not lead gives the wrong answer"
-    if _only_role(saved) is Circumstance.FOLLOWER and _only_role(seen) is Circumstance.LEADER:
-        # After a fault, a new or deposed leader can be as stale as a follower. So a bug of the followers explains
-        # that too, as long as that bug is still there.
-        if Circumstance.AFTER_FAULT in seen and is_reproduced:
-            return ""
-        return "a leader gives the wrong answer"
-    return ""
+    return evident_difference(saved, seen, is_reproduced=finding.state != "not-reproduced")
 
 
 def _may_be_loss(finding: Finding) -> bool:
@@ -199,18 +181,12 @@ def _may_be_loss(finding: Finding) -> bool:
     return is_unrecorded or Circumstance.LOST_VALUE in failure.circumstances
 
 
-def _only_role(circumstances: frozenset[Circumstance]) -> Circumstance | None:
-    """Return the role of the nodes that gave wrong answers; None if both roles did, or none is known."""
-    roles = [role for role in (Circumstance.LEADER, Circumstance.FOLLOWER) if role in circumstances]
-    return roles[0] if len(roles) == 1 else None
-
-
 def _specificity(finding: Finding) -> int:
     """Count the conditions that a saved failure needs: faults, and a leader."""
     saved = finding.saved.circumstances if finding.saved else frozenset()
     conditions = 0
     if Circumstance.NO_FAULT not in saved:
         conditions += 1
-    if _only_role(saved) is Circumstance.LEADER:
+    if only_role(saved) is Circumstance.LEADER:
         conditions += 1
     return conditions

@@ -23,11 +23,12 @@ from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
-from splitbrain.harness.reproduce import exact_form, trials
+from splitbrain.harness.reproduce import exact_form, improvement, trials
 from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step
 from splitbrain.harness.shrink import cut
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task
+from splitbrain.harness.subjects.cluster import summarize_in_full
 from splitbrain.harness.verdict.signature import Signature
 
 SHRINKING_SHARE = 0.4  # the fraction of the remaining time for one step
@@ -168,14 +169,16 @@ class Examiner:
             with scratch.temporary("shrink") as directory:
                 start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
                 reduction = subject_of(plan.config).shrink(start, seconds, stored, finding.signature)
+                is_kept = False
+                is_interrupted = reduction is not None and reduction.is_interrupted
+                if reduction is not None and (reduction.search.cases or not (stored or is_interrupted)):
+                    is_kept = self._keep_reduction(recheck, name, plan, reduction)
         except (ConfigError, SetupError) as error:  # the other suites must still run
             self._context.night.add_problem(f"failure {finding.name} was not shrunk: {error}")
             return
-        is_interrupted = reduction is not None and reduction.is_interrupted
-        is_final, is_kept = seconds >= SHRINK_S_MAX, False
-        if reduction is not None and (reduction.search.cases or not (stored or is_interrupted)):
-            is_kept = self._keep_reduction(recheck, name, plan, reduction)
-            is_final |= is_kept and (reduction.search.is_complete or not trials.is_parallel(plan.config))
+        is_final = seconds >= SHRINK_S_MAX
+        if reduction is not None and is_kept:
+            is_final |= reduction.search.is_complete or not trials.is_parallel(plan.config)
         if is_interrupted:
             raise KeyboardInterrupt
         if not is_kept:
@@ -191,26 +194,25 @@ class Examiner:
         finding = recheck.finding
         if reduction.failure is not None and not Signature.parse(finding.signature).names(reduction.failure):
             return False
-        # Replays are compared with a run of the new plan.
-        can_run = trials.is_parallel(plan.config) and not reduction.is_interrupted
-        result = self._run(recheck, reduction.plan) if can_run else None
-        if result and recheck.is_same_system(result):  # the search may have removed the faults
-            self._context.triage.add_run_without_faults(recheck, result)
-        if result and result.is_failure and not self._context.triage.signature_in(result, recheck):
+        result: Result | None
+        if reduction.execution is not None:
+            result = summarize_in_full(reduction.execution)
+        else:
+            result = self._run(recheck, reduction.plan)
+        if result is None:
             return False
+        admitted = improvement.admit(recheck.saved, result, is_accepted=finding.is_accepted_by_folder)
+        if isinstance(admitted, improvement.Refusal):
+            return False
+        finding.saved = admitted
         self._context.save_form(recheck, name, reduction.plan, reduction.story, FormState.UNSHRUNK)
         finding.notes.append(
             f"shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on {plan.config.cluster}"
         )
-        if result is not None:
-            self._context.triage.list_signatures(recheck, result)
-            recheck.record_original(result)
+        self._context.triage.list_signatures(recheck, result)
+        recheck.record_original(result)  # replays are compared with this run
         if name is FormName.BEST:
             finding.story = reduction.story
-        elif result is not None and not result.is_failure:
-            recheck.record_move(
-                name, Move(FormState.UNSHRUNK, f"recurs on {plan.config.cluster}, but not exactly")
-            )
         return True
 
     def _run_jobs(

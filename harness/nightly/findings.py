@@ -41,6 +41,8 @@ PROBLEMS_MAX = 100
 #: keys are `Config.repeatability`.
 GUESSED_SECONDS = {"exact": (0.1, 0.03), "checked": (1.5, 0.3), "statistical": (5.0, 1.0)}
 
+TRIAL, WHOLE_SEED, SHORT_SEED, CHECK = "trial", "whole seed", "short seed", "basic check"
+
 State = Literal["new", "known", "back", "not-reproduced", "unclear", "fixed", "passes"]
 FAILING: tuple[State, ...] = ("new", "known", "back")
 
@@ -52,6 +54,15 @@ def rough_duration(seconds: float) -> str:
     ('1 s', '3 min')
     """
     return f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
+
+
+def _noun_of(kind: Kind) -> str:
+    """Return what reports call one run of a kind."""
+    if kind.group != "suite":
+        return TRIAL
+    if kind.is_short:
+        return SHORT_SEED
+    return WHOLE_SEED if kind.is_whole_seed else CHECK
 
 
 class Uncovered(NamedTuple):
@@ -201,9 +212,7 @@ class Finding:
         for kind in self.kinds:
             if not self.quotas[kind.name]:  # all seeds of this short kind are needed whole
                 continue
-            title = (
-                f"{'new seeds of the suite' if kind.group == 'suite' else 'trials'} on {kind.config.cluster}"
-            )
+            title = f"{_noun_of(kind)}s on {kind.config.cluster}"
             quota = f" of {self.quotas[kind.name]}" if self.missing(kind) else ""
             counts.setdefault(title, []).append(f"{kind.name} ({self.passed(kind)}{quota})")
         return [
@@ -243,6 +252,27 @@ class Finding:
         )
 
     @property
+    def _how_fixed(self) -> str:
+        """The trials of a fixed failure. The confidence holds only for its saved plans, and not for other seeds."""
+        passed: Counter[str] = Counter()
+        for kind in self.kinds:
+            if not kind.is_option:  # its seeds count for their kinds of run too
+                passed[_noun_of(kind)] += self.passed(kind)
+        text = "fixed"
+        if count := passed[TRIAL]:
+            text += (
+                f" (0 of {counted(count, 'trial')} of its saved plans failed, {CONFIDENCE:.0%} confidence)"
+            )
+        others = [counted(passed[noun], noun) for noun in (WHOLE_SEED, SHORT_SEED, CHECK) if passed[noun]]
+        return f"{text}; the suite passed {', '.join(others)}" if others else text
+
+    @property
+    def _why_unclear(self) -> str:
+        if not self.why:
+            return "no trial has ended yet"
+        return f"its runs had no verdict: {self.why[0] or 'no check gave a reason'}"
+
+    @property
     def status(self) -> str:
         """Its state in words, with the evidence."""
         evidence = self.evidence
@@ -254,8 +284,8 @@ class Finding:
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
             "not-reproduced": f"not yet shown to be fixed: {self._trials_left}",
-            "unclear": f"its runs had no verdict: {next(iter(self.why), '') or 'no check gave a reason'}",
-            "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
+            "unclear": self._why_unclear,
+            "fixed": self._how_fixed,
             "passes": "stays fixed",
         }[self.state]
         text = "; ".join(filter(None, (text, self.real_cluster, self.exact_form)))

@@ -8,6 +8,7 @@ suite          Half a fix can pass all of those, and leaves a bug of an unknown 
                must pass too: a fixed number, or more if the suite showed the bug only rarely.
                If a kind of seed has a short form, that takes a part of its number. Whole seeds must still be
                enough to show the bug at the rate at which the suite has, since an edit may only have delayed it.
+               They must also draw each listed value of each option.
 """
 
 from __future__ import annotations

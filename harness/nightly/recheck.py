@@ -198,7 +198,8 @@ class Recheck:
             for kind in kinds
         }
         wanted = (kind for kind in kinds if kind.is_parallel is is_parallel and shares_left[kind.name] > 0)
-        return max(wanted, key=lambda kind: shares_left[kind.name], default=None)
+        # The other seeds draw most values of the options anyway.
+        return max(wanted, key=lambda kind: (not kind.is_option, shares_left[kind.name]), default=None)
 
     def _usable_kinds(self) -> list[Kind]:
         return [kind for kind in self.finding.kinds if kind.name not in self.finding.uncovered]
@@ -304,6 +305,8 @@ class Recheck:
             self._useless_in_a_row[kind.name] = 0
             if is_open and kind.runs_only_once and not finding.passed(kind):
                 evidence_kind = kind  # so that `plans_to_run` can leave it out
+            if evidence_kind is not None:
+                self._count_for_other_kinds(kind, task.seed)
             self._record_clean(evidence_kind)
         elif result.is_failure:
             self._record_other_failure(kind, result)
@@ -354,6 +357,12 @@ class Recheck:
         if self._useless_in_a_row[kind.name] >= USELESS_MAX[kind.config.repeatability]:
             finding.uncovered.setdefault(kind.name, Uncovered(why, is_excused))
 
+    def _count_for_other_kinds(self, kind: Kind, seed: int) -> None:
+        """Count a clean seed both for its kind of run, and for the values of the options that it has drawn."""
+        names = [other.name for other in self._suite_kinds if other.includes(kind, seed)]
+        counts = {name: self.failure.of_kind(name).after_clean() for name in names}
+        self.update_record(by_kind=self.failure.by_kind | counts)
+
     def _record_clean(self, kind: Kind | None) -> None:
         """Record a run in which the check passed; with a kind, it counts as a trial.
 
@@ -395,8 +404,7 @@ class Recheck:
             )
         # The user accepts what the first report and the saved plan show, and not what joins them later.
         if finding.state == "new" or not (finding.count or finding.is_accepted_by_folder):
-            known = self.saved.circumstances | result.circumstances_of(signature)
-            self.update_record(circumstances=tuple(sorted(known)))
+            finding.saved = self.saved.with_circumstances(result.circumstances_of(signature))
         if not finding.count:
             finding.why, finding.is_crash = result.evidence, result.valid != "invalid"
             self.update_record(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))

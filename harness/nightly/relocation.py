@@ -48,6 +48,13 @@ def find_suite(directory: Path) -> Suite | None:
     return None
 
 
+def may_be_accepted(directory: Path) -> bool:
+    """Whether `[accept]` lists a saved failure's folder, or no settings are found that could say so."""
+    folder = directory.resolve()
+    files = list(_settings_files(folder.parent))
+    return not files or any(folder.name in settings.load_accepted(file).accepted for file in files)
+
+
 def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> Settings:
     """Read the suites of some saved failures, or else all. Without a file, prefer one that keeps its failures there."""
     names = [

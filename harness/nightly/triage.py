@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.nightly.acceptance import Acceptance, difference_in_role, entry_of, losses_behind
+from splitbrain.harness.nightly.acceptance import Acceptance, entry_of, losses_behind
 from splitbrain.harness.nightly.findings import Finding
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.renaming import is_renamed
 from splitbrain.harness.nightly.settings import Settings
-from splitbrain.harness.record.circumstance import Circumstance
+from splitbrain.harness.record.circumstance import Circumstance, difference_in_role
 from splitbrain.harness.subjects.base import Result
 
 
@@ -105,7 +105,7 @@ class Triage:
         saved, seen = recheck.saved.circumstances, result.circumstances_of(signature)
         is_alike = recheck.finding.state == "new" or not difference_in_role(saved, seen, is_reproduced=True)
         if Circumstance.NO_FAULT in seen - saved and is_alike:
-            recheck.update_record(circumstances=tuple(sorted(saved | {Circumstance.NO_FAULT})))
+            recheck.finding.saved = recheck.saved.with_circumstances({Circumstance.NO_FAULT})
             recheck.finding.notes.append("it also shows without faults")
 
     def advice(self, finding: Finding) -> list[str]:

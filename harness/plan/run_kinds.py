@@ -36,6 +36,7 @@ from splitbrain.harness.plan.model import catalogue_of, profile_of
 from splitbrain.harness.plan.run_table import NO_BACKGROUND, Background, Group, Row
 from splitbrain.harness.plan.storage import StorageFocus
 from splitbrain.harness.plan.sweep import Sweep
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.composition import names_in
 from splitbrain.nemesis.plan.kinds import kind
 
@@ -181,6 +182,25 @@ def kinds_of_seeds(sweep: Sweep) -> list[RunKind]:
     ]
 
 
+def kinds_by_option(sweep: Sweep) -> list[RunKind]:
+    """Return the seeds that draw each listed value of each option, with names such as "switches=batches".
+
+    If the sweep has full runs, only those are taken: the others are too short for a bug that needs time.
+    """
+    if _has_one_kind(sweep.config):
+        return []
+    dealer, listed = _Dealer(sweep), system_of(sweep.config).option_values
+    if not listed:
+        return []
+    full_seeds = [seed for seed in range(dealer.cycle) if dealer.deal(seed)[0].group is Group.FULL]
+    dealt, offsets = dealer.dealt(), defaultdict(list)
+    for seed in full_seeds or range(dealer.cycle):
+        for name, values in listed.items():
+            if isinstance(place := dealt[seed].get(name), int):
+                offsets[f"{name}={values[place]}"].append(seed)
+    return [RunKind(name, Group.FULL, cycle=dealer.cycle, offsets=seeds) for name, seeds in offsets.items()]
+
+
 class _Dealer:
     """Applies rules 1 to 3."""
 
@@ -222,6 +242,12 @@ class _Dealer:
 
     def conditions(self, seed: int) -> tuple[Background, dict[str, int]]:
         """Return the background of a seed, and the place of each option's value in the adapter's list."""
+        values: dict[str, Any] = dict(self.dealt()[seed % self.cycle])
+        del values[_KIND]
+        return values.pop(_BACKGROUND, NO_BACKGROUND), values
+
+    def dealt(self) -> Sequence[Mapping[str, Hashable]]:
+        """Return the kind, the background and the places of the options, for each seed of the first cycle."""
         suitable = [background for background in run_table.BACKGROUNDS if background.suits(self._sweep)]
         backgrounds = tuple(background for background in suitable for _ in range(background.weight))
         options = {
@@ -236,9 +262,7 @@ class _Dealer:
                 factors[_BACKGROUND] = backgrounds if place >= OPENING_SEEDS else (NO_BACKGROUND,)
             factors |= options[not isinstance(row.focus, StorageFocus) and row.focus.has_low_thresholds]
             runs.append(tuple(factors.items()))
-        values: dict[str, Any] = dict(pairs.dealt(tuple(runs))[seed % self.cycle])
-        del values[_KIND]
-        return values.pop(_BACKGROUND, NO_BACKGROUND), values
+        return pairs.dealt(tuple(runs))
 
 
 def _seeds_per_pass(sweep: Sweep) -> dict[Group, int]:

@@ -26,7 +26,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Literal, NamedTuple
@@ -104,7 +104,9 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         code, failing_code: digests of the code on which the clean trials ran, and on which it last showed.
         confirmations: the files of `splitbrain confirm` that this record includes.
         forms: the state of each form. Releases up to 0.7.0 kept none; see `state_of`.
-        circumstances: those in which it showed before it was accepted. Releases up to 0.7.0 kept none.
+        circumstances: those in which it showed before it was accepted. They say which bugs an entry for its folder
+            in `[accept]` covers. Releases up to 0.7.0 kept none.
+        has_all_circumstances: false up to release 0.11.0, which left some to be read from the plan and the timeline.
         ended_acceptance: the reason of its entry in `[accept]` at the time when it returned after a fix.
         other_signatures: the further signatures of its own plans when it was saved, each with its circumstances. None
             in releases up to 0.8.0.
@@ -146,6 +148,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     is_tried_without_faults: bool = False
     former_signature: str = ""
     cut_s: float = 0.0
+    has_all_circumstances: bool = False
 
     def state_of(self, name: FormName, *, has_plan: bool) -> FormState:
         """Return the state of a form.
@@ -342,8 +345,12 @@ class Saved(NamedTuple):
     @property
     def circumstances(self) -> frozenset[Circumstance]:
         """The circumstances in which it is known to show."""
-        of_plan = Circumstance.AFTER_FAULT if self.plan.faults else Circumstance.NO_FAULT
-        return frozenset({of_plan, *(self.failure.circumstances or legacy.circumstances_in(self.story))})
+        return frozenset(self.failure.circumstances)
+
+    def with_circumstances(self, seen: Iterable[Circumstance]) -> Saved:
+        """Return the failure as known to show in these circumstances too."""
+        known = tuple(sorted({*self.failure.circumstances, *seen}))
+        return self._replace(failure=replace(self.failure, circumstances=known))
 
     def circumstances_of(self, listed: str) -> frozenset[Circumstance]:
         """Return those of a key of `other_signatures`, which needs faults only if the failure does; "" for its own."""
@@ -380,12 +387,19 @@ def read(directory: Path, adapt: Callable[[Plan], Plan] = lambda plan: plan) -> 
     if recurrence := max(directory.glob(f"{CONFIRMATION}*{_PLAN_SUFFIX}"), default=None):
         files[FormName.RECURRENCE] = recurrence
     best = _read_plan(files.pop(FormName.BEST), adapt)
-    return Saved(
-        directory,
-        failure,
-        best,
-        {name: _read_plan(file, adapt) for name, file in files.items() if file.exists()},
+    others = {name: _read_plan(file, adapt) for name, file in files.items() if file.exists()}
+    return _with_all_circumstances(Saved(directory, failure, best, others))
+
+
+def _with_all_circumstances(saved: Saved) -> Saved:
+    """Complete the circumstances of a new failure, or of one from an earlier release. No later plan changes them."""
+    if saved.failure.has_all_circumstances:
+        return saved
+    of_plan = Circumstance.AFTER_FAULT if saved.plan.faults else Circumstance.NO_FAULT
+    saved = saved.with_circumstances(
+        [of_plan, *(saved.circumstances or legacy.circumstances_in(saved.story))]
     )
+    return saved._replace(failure=replace(saved.failure, has_all_circumstances=True))
 
 
 def read_record(directory: Path) -> FailureRecord:
@@ -469,7 +483,7 @@ def save(folder: Path, failure: FailureRecord, plan: Plan, story: str = "") -> S
             with contextlib.suppress(FileExistsError):
                 directory.mkdir()
                 break
-    saved = Saved(directory, failure, plan)
+    saved = _with_all_circumstances(Saved(directory, failure, plan))
     return update(saved, FormName.BEST, plan, story, saved.form(FormName.BEST).state)
 
 

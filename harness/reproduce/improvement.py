@@ -17,6 +17,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.circumstance import evident_difference
 from splitbrain.harness.record.divergence import events_sha256
 from splitbrain.harness.reproduce import corpus, failpoints, trials
 from splitbrain.harness.reproduce.corpus import Saved
@@ -25,14 +26,20 @@ from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Reduction
-from splitbrain.harness.subjects.cluster import summarize
+from splitbrain.harness.subjects.base import Reduction, Result
+from splitbrain.harness.subjects.cluster import summarize, summarize_in_full
 from splitbrain.harness.subjects.environment import environment_of
 from splitbrain.harness.verdict.signature import Signature
 
 TRIALS_MIN = 5  # of each plan whose rate is needed
 #: Of the shrunk plan, by whether runs are deterministic: True for the simulator, False for real servers.
 TRIALS_MAX = {True: 40, False: 10}
+
+
+class Refusal(NamedTuple):
+    """Why a failure keeps its plan."""
+
+    reason: str
 
 
 class Improvement(NamedTuple):
@@ -42,8 +49,24 @@ class Improvement(NamedTuple):
     reason: str
 
 
+def admit(saved: Saved, result: Result, *, is_accepted: bool) -> Saved | Refusal:
+    """Decide by the run of a shrunk plan whether a failure may take that plan; if so, return the failure to write.
+
+    A search may drop a kill, and so follow a newer bug that needs none. A folder that is accepted must not cover that.
+    """
+    signature = saved.failure.signature_in(result)
+    if signature is None:
+        return Refusal("the shrunk run fails in another way")
+    seen = result.circumstances_of(signature)
+    if not is_accepted:
+        return saved.with_circumstances(seen)
+    if difference := evident_difference(saved.circumstances, seen, is_reproduced=True):
+        return Refusal(f"the shrunk run has another bug than the accepted one: {difference}")
+    return saved
+
+
 def improve(
-    saved: Saved, reduction: Reduction, execution: Execution, log: Callable[[str], None]
+    saved: Saved, reduction: Reduction, execution: Execution, log: Callable[[str], None], *, is_accepted: bool
 ) -> Improvement:
     """Replace the best plan of a saved failure. `execution` is a stored run of the shrunk plan.
 
@@ -55,8 +78,10 @@ def improve(
         return Improvement(False, "the failure is marked as fixed")
     if reduction.is_interrupted:
         return Improvement(False, "the search was interrupted")
-    if not saved.failure.signature_in(summarize(execution)):
-        return Improvement(False, "the shrunk run fails in another way")
+    admitted = admit(saved, summarize_in_full(execution), is_accepted=is_accepted)
+    if isinstance(admitted, Refusal):
+        return Improvement(False, admitted.reason)
+    saved = admitted
     if edits.size(new) >= edits.size(old) and edits.limit_ms(new) >= edits.limit_ms(old):
         return Improvement(False, "the search found no smaller one")
 
@@ -75,7 +100,7 @@ def improve(
             return Improvement(False, reason)
 
     failure = replace(saved.failure, next_trial=runner.next_number)
-    _save(saved._replace(failure=failure), reduction, execution, new_rate)
+    _save(saved._replace(failure=failure), reduction, execution, new_rate, is_accepted=is_accepted)
     return Improvement(True, reason)
 
 
@@ -114,7 +139,9 @@ def _in_words(rate: Evidence) -> str:
     return f"{rate.reproduced} of {rate.trials} trials"
 
 
-def _save(saved: Saved, reduction: Reduction, execution: Execution, rate: Evidence) -> None:
+def _save(
+    saved: Saved, reduction: Reduction, execution: Execution, rate: Evidence, *, is_accepted: bool
+) -> None:
     """Write the plan with its timeline, its rate, and the description of its run with which replays are compared."""
     config = reduction.plan.config
     # A night goes on with an unfinished search, except on real time, where that is too slow.
@@ -134,8 +161,9 @@ def _save(saved: Saved, reduction: Reduction, execution: Execution, rate: Eviden
         by_kind=by_kind | {trials.BEST: rate},
         evidence=Evidence(before.reproduced + rate.reproduced, before.trials + rate.trials, before.clean),
     )
-    if trials.is_parallel(config):
-        result = summarize(execution)
+    result = summarize(execution)
+    # By its programs, a night sees whether the server has changed since the failure was accepted.
+    if trials.is_parallel(config) and (not is_accepted or result.programs == failure.programs):
         failure = replace(
             failure,
             events_sha256=events_sha256(execution.run_dir),

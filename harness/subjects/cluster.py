@@ -178,7 +178,7 @@ class ClusterSubject:
         with UNINTERRUPTED:
             run_dir = store.create(Path(plan.config.store), plan)
             execution = self._record(plan, run_dir, QuietProgress(), task.deadline)
-            result = _result_of_task(plan, execution, task)
+            result = _result_of_task(execution, task)
             proof_plans = _proofs_of(execution, task) if task.may_pass(result) else {}
             is_unexplained = result.valid == "unknown" and not result.is_unreached
             if task.keep and (result.is_failure or is_unexplained):
@@ -233,19 +233,25 @@ class ClusterSubject:
         return replace(kept, exercise=figures, cut=result.cut)
 
 
-def _result_of_task(plan: Plan, execution: Execution, task: Task) -> Result:
+def _result_of_task(execution: Execution, task: Task) -> Result:
     """Return the result of a stored run, with all that a campaign needs to count and to group it."""
-    result = _with_kinds(_with_command(summarize(execution), execution.plan, task), task)
+    result = _with_kinds(_with_command(summarize_in_full(execution), execution.plan, task), task)
     if task.deadline and BUDGET_CHECK in execution.results.checks:
         result = replace(result, cut=_when_cut(execution.plan), is_unreached=_is_unreached(result, task))
     if task.basic_check == NO_FAULTS_CHECK:
         result = replace(result, latency_ms=execution.results.latency_ms)
-    if not result.is_failure:
+    return result
+
+
+def summarize_in_full(execution: Execution) -> Result:
+    """Like `summarize`, but also read from a failure's files its circumstances, and the digest of its events."""
+    result = summarize(execution)
+    if not result.is_failure or execution.plan.config.is_scenario:
         return result
     ops = read_history(execution.run_dir / files.HISTORY).lines
     events = node_events.read(execution.run_dir / files.EVENTS)
     result = with_circumstances(result, execution.checks, execution.results.failures or (), ops, events)
-    if plan.config.repeatability == "statistical":
+    if execution.plan.config.repeatability == "statistical":
         return result
     return replace(
         result,
@@ -259,7 +265,7 @@ def measurement_as_task(execution: Execution, suite: str = "") -> tuple[Task, Re
     plan = execution.plan
     task = Task(Prepared(plan.config), plan.seed, plan=plan, suite=suite, basic_check=CALIBRATION)
     # Its plan has the same faults under a regular load, so a replay has another history.
-    return task, replace(_result_of_task(plan, execution, task), events_sha256="").labelled(task)
+    return task, replace(_result_of_task(execution, task), events_sha256="").labelled(task)
 
 
 def _proofs_of(execution: Execution, task: Task) -> dict[Suspicion, Plan]:

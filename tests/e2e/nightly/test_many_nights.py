@@ -51,6 +51,7 @@ class {}(splitbrain.System):
     def read(self, db, key): ...
     def write(self, db, key, value): ...
 """
+SUITE_KINDS = suite_trials.kinds_of
 #: Each bug's check, anomaly and role.
 BUGS = {
     "panic": ("logs", "panic", None),
@@ -507,3 +508,53 @@ def test_a_night_goes_on_where_the_last_one_stopped(project):
     assert len(seeds) >= 3
     assert {(later - seed) % cycle for seed, later in itertools.pairwise(seeds)} == {1}
     assert len({seed // cycle for seed in seeds}) == len(seeds)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("cluster", ["virtual", "local"])
+def test_a_search_that_drops_the_faults_does_not_widen_an_accepted_failure(project, monkeypatch, cluster):
+    project.cluster, project.bugs = cluster, {"leader-read"}
+    project.shows = lambda _bug, task: bool(task.draw().faults)
+    with monkeypatch.context() as patch:
+        patch.setattr(examination.Examiner, "_shrink", lambda *_: None)
+        project.night()
+    project.accept_all()
+
+    def drop_faults(_subject, plan, *args):
+        return project._shrink(replace(plan, faults=()), *args)
+
+    monkeypatch.setattr(ClusterSubject, "shrink", drop_faults)
+    project.shows = lambda _bug, _task: True  # a new bug, which needs no fault
+    project.timing = lambda task: Circumstance.AFTER_FAULT if task.draw().faults else Circumstance.NO_FAULT
+    project.night()
+    (name,) = project.accepted
+    saved = corpus.read(project.folder / "failures" / name)
+    assert saved.plan.faults
+    assert Circumstance.NO_FAULT not in saved.circumstances
+    project.timing = lambda _task: Circumstance.NO_FAULT
+    assert project.night().valid == "invalid"
+
+
+@pytest.mark.integration
+def test_confirm_runs_a_whole_seed_with_each_value_of_an_option(project, monkeypatch):
+    values = ["a", "b", "c", "d", "e"]
+    monkeypatch.setitem(globals(), "ADAPTER", f"{ADAPTER}    option_values = dict(mode={values})\n")
+    monkeypatch.setattr(suite_trials, "kinds_of", SUITE_KINDS)
+    project.bugs = {"panic"}
+    project.night()
+    project.bugs = set()
+    (finding,) = project.confirm().findings
+    seeds = [task for task in project.tasks if task.plan is None and task.prepared.variation == "search"]
+    assert {task.draw().config.system_options["mode"] for task in seeds} == set(values)
+    assert len(seeds) <= len(values) + 2
+    saved_trials = finding.evidence.clean - len(seeds)
+    assert finding.status.startswith(f"fixed (0 of {saved_trials} trials of its saved plans failed, 95% conf")
+    assert finding.status.endswith(f"the suite passed {len(seeds)} whole seeds")
+
+
+@pytest.mark.integration
+def test_a_confirm_that_is_interrupted_at_once_says_that_no_trial_has_ended(project):
+    project.bugs = {"panic"}
+    project.night()
+    (finding,) = night.confirm(project._start(cancelled_at=1), project.records(), 1, Mock()).findings
+    assert finding.status.startswith("no trial has ended yet")

@@ -6,13 +6,17 @@ import sys
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
+from splitbrain.harness.plan import draw
 from splitbrain.harness.plan import read as read_plan
+from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.results import read_run
 from splitbrain.harness.reproduce import corpus, improvement, trials
 from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.subjects import single_run
 from tests.tiers import stale_read_run
 
@@ -153,3 +157,39 @@ def test_a_saved_failure_gets_the_shrunk_plan_unless_that_fails_less_often(
         assert cli("replay", folder, "--json", cwd=tmp_path).json["outcome"] == "identical"
     else:
         assert after == before
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_accepted", [True, False])
+def test_a_plan_without_faults_is_refused_if_the_folder_is_accepted(
+    cli, tmp_path, limit_shrinking, monkeypatch, is_accepted
+):
+    """The record says that the failure needs a fault, but today's bug needs none."""
+    limit_shrinking(attempts=30)
+    monkeypatch.setattr(improvement, "_shows", lambda *_: True)
+    config = Config(bug="follower-stale-read", nodes=3, faults=("latency",), time_limit_s=3, seed=1)
+    run = single_run.run(config, store_in=tmp_path / "store")
+    record = corpus.FailureRecord(
+        suite="s", signature=run.signature, since="", found_by="", version=corpus.VERSION,
+        circumstances=(Circumstance.AFTER_FAULT, Circumstance.FOLLOWER),
+    )  # fmt: skip
+    before = corpus.save(tmp_path / "failures", record, read_plan(run.directory / "plan.json"))
+    entry = f'"{before.name}" = "known"' if is_accepted else ""
+    (tmp_path / "splitbrain.toml").write_text(f"[suites.s]\n[accept]\n{entry}")
+    done = cli("shrink", before.directory, "--json", cwd=tmp_path)
+    assert done.json["faults"] == 0
+    assert done.json["saved"] is not is_accepted
+    assert (Circumstance.NO_FAULT in corpus.read(before.directory).circumstances) is not is_accepted
+
+
+@pytest.mark.parametrize("is_earlier", [True, False])
+def test_only_a_folder_of_an_earlier_release_takes_circumstances_from_its_plan(tmp_path, is_earlier):
+    record = corpus.FailureRecord(
+        suite="s", signature="", since="", found_by="", circumstances=(Circumstance.AFTER_FAULT,)
+    )
+    plan = draw(Config(time_limit_s=8, rate_hz=1), 1)
+    saved = corpus.save(tmp_path, record, plan)
+    saved = corpus.update(saved, FormName.BEST, replace(plan, faults=()), "", FormState.SHRUNK)
+    if is_earlier:
+        corpus.mark(saved, record)
+    assert (Circumstance.NO_FAULT in corpus.read(saved.directory).circumstances) is is_earlier

@@ -146,9 +146,10 @@ def test_the_folder_of_a_lost_write_judges_stale_reads_without_a_night(tmp_path,
     config, signature = settings.read(file), "linearizable: lost write (db)"
     others = {STALE: tuple(parse(listed))} if listed else {}
     record = FailureRecord(
-        suite="s", signature=signature, since="", found_by="", version=VERSION, other_signatures=others
-    )
-    saved = Saved(tmp_path / "loss", record, SimpleNamespace(faults=["kill"]))
+        suite="s", signature=signature, since="", found_by="", version=VERSION, other_signatures=others,
+        circumstances=(Circumstance.AFTER_FAULT,),
+    )  # fmt: skip
+    saved = Saved(tmp_path / "loss", record, None)
     finding = Finding("s", "loss", signature, "unclear", "", saved=saved, entry=entry_of(config, saved))
     assert (Acceptance(config, [finding]).entry_for(run_of(steps).as_bug(STALE)) == "loss") is is_excused
 
