@@ -93,8 +93,16 @@ class _Parser(argparse.ArgumentParser):
         """Parse as argparse does, but let the command reject unknown arguments, so that it names its own help."""
         parsed, unknown = self.parse_known_args(args, namespace)
         if unknown:
-            self._command_of(parsed).error(f"unrecognized arguments: {' '.join(unknown)}")
+            self._command_of(parsed).reject(unknown)
         return parsed
+
+    def reject(self, words: Sequence[str]) -> NoReturn:
+        """Exit with a message about words that this command has not understood."""
+        from splitbrain.harness.commands.mistakes import unrecognized  # noqa: PLC0415 - only for a mistake
+
+        shown = [action for action in self._actions if action.help != argparse.SUPPRESS]
+        flags = [flag for action in shown for flag in action.option_strings]
+        self.error(unrecognized(words, flags, self._common_flags))
 
     def _command_of(self, parsed: argparse.Namespace) -> _Parser:
         """Return the parser of the innermost command that was given."""
@@ -116,7 +124,8 @@ class _Parser(argparse.ArgumentParser):
 
             close = get_close_matches(unknown[1], COMMANDS, n=1)
             message = f"unknown command {unknown[1]!r}" + (f" (did you mean {close[0]!r}?)" if close else "")
-        write_error(f"{self.prog}: {_without_secrets(message)}; see {self.prog} --help")
+        see = " See" if message.endswith("?") else "; see"
+        write_error(f"{self.prog}: {_without_secrets(message)}{see} {self.prog} --help")
         sys.exit(EXIT_BAD_INPUT)
 
 
@@ -206,6 +215,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _run_command(argv: Sequence[str] | None) -> int:
     arguments = sys.argv[1:] if argv is None else list(argv)
+    if arguments[:1] == ["help"]:  # `help run` is `run --help`
+        arguments = [*arguments[1:], "--help"]
     begin_command()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # escape characters that the terminal cannot encode

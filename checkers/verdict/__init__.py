@@ -243,6 +243,27 @@ class Verdict(Judged):
             return f"not linearizable{anomaly_list}"
         return f"{self.checker} check failed{anomaly_list}" if self._has_evidence_or_cause else self.checker
 
+    def brief(self) -> list[str]:
+        """Return what a pass has shown in one line, followed by the warnings and notes that weaken it."""
+        if self.parts:
+            return [line for part in self.parts for line in part.brief()]
+        if not self.model:
+            shown = f"{self.checker} check passed"
+        elif self.algorithm == "dependency graph" or self.checker == "rw-register":
+            shown = f"satisfies {self.model}"
+        else:
+            shown = self.checker.replace("sequential", "sequentially consistent")
+        facts = [f"{shown} on {self.keys} keys" if self.keys > 1 else shown]
+        if (second := self.confirmation) and not second.is_disagreement:
+            facts.append("a second checker agrees" if second.confirmed_keys == second.keys else second.line())
+        if self.reads:
+            facts.append(self.reads.line())
+        if self.anomalies:
+            facts.append("allowed: " + ", ".join(f"{count} {name}" for name, count in self.anomalies.items()))
+        warnings = [f"warning: {warning}" for warning in self.warnings]
+        notes = [f"note: {part.note()}" for part in self.unchecked]
+        return [one_line(line) for line in ("; ".join(facts), *warnings, *notes)]
+
     @property
     def named_anomalies(self) -> tuple[str, ...]:
         """The anomalies that the headline names."""

@@ -44,14 +44,14 @@ class Findings:
         counts: the number of findings of each name, including harmless ones.
         examples: for each anomaly, the event index and message of each occurrence.
         at: the indexes of the events that reveal anomalies.
-        units: the plural noun for what each count measures, where it is not "cases".
+        elements: for an anomaly of values, the distinct ones, each with its key. Several reads may show the same.
         proofs: for each anomaly, its earliest example, and the event indexes of the operations that prove it.
     """
 
     counts: dict[str, int] = field(default_factory=dict)
     examples: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
     at: list[int] = field(default_factory=list)
-    units: dict[str, str] = field(default_factory=dict)
+    elements: dict[str, set[tuple[Hashable, Hashable]]] = field(default_factory=dict)
     proofs: dict[str, tuple[tuple[int, str], tuple[int, ...]]] = field(default_factory=dict)
 
     def count(self, name: str, number: int) -> None:
@@ -96,7 +96,7 @@ class Findings:
         """
         if elements:
             self.count(name, len(elements) - 1)  # `add` counts the remaining one
-            self.units[name] = "values"
+            self.elements.setdefault(name, set()).update((key, element) for element in elements)
             in_key = f" in key {format_values([key])}" if key is not None else ""
             subject = f"value {format_values(elements)}{in_key} was"
             if len(elements) > 1:
@@ -163,7 +163,9 @@ class Findings:
         """Format the count of an anomaly, with its unit if the count covers more than one example."""
         if len(self.examples[name]) == 1:
             return str(self.counts[name])
-        return f"{self.counts[name]} {self.units.get(name, 'cases')} in total"
+        if name in self.elements:
+            return f"{counted(len(self.elements[name]), 'value')} in total"
+        return f"{self.counts[name]} cases in total"
 
 
 def updates_of(element: Hashable, calls: Iterable[Call]) -> Iterator[Call]:

@@ -10,7 +10,8 @@ import msgspec
 
 from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.errors import JSON_VALID, Valid
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.rows import Line
+from splitbrain.harness.verdict import gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 
 
@@ -54,26 +55,35 @@ class Summary:
     checker_error: Sequence[str] = ()
 
     def lines(self, *, is_verbose: bool = False) -> list[str]:
-        """Return the text for a terminal."""
+        """Return the `rows` and the `unknowns` as plain text."""
+        return [*map(str, self.rows(is_verbose=is_verbose)), *(f"unknown: {gap}" for gap in self.unknowns())]
+
+    def rows(self, *, is_verbose: bool = False) -> list[Line]:
+        """Return the facts and the notes for a terminal."""
         if is_verbose:
-            return [*self.details(), *self._unknowns()]
+            return [*self.details()]
         hints = [f"note: {hint}" for hint in self.exercise.hints]
         if self.valid == "invalid":  # the gaps matter only once the failure is fixed
-            return [*self.checklist.overview(), *hints, *self._cuts(), *self.checker_error]
-        coverage = self._pass_lines()
-        return [*self.checklist.overview(), *coverage, *hints, *self._caveats(), *self._unknowns()]
+            return [*self.checklist.overview(), *hints, *self.checker_error]
+        listed = gaps.gaps_of(self.exercise, is_campaign=True) if self.exercise.profile else []
+        untested = reach.untested_lines(listed, "--verbose")
+        return [*self.checklist.overview(), *self._pass_lines(), *untested, *hints, *self._caveats()]
+
+    def unknowns(self) -> Sequence[str]:
+        """Return the reasons why the seeds together are no pass, although none of them is invalid."""
+        return [] if self.valid == "invalid" else self.untested
 
     def details(self) -> list[str]:
         """Return the text for a stored report: each basic check, the statistics, and the gaps with their remedies."""
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
         coverage = [
-            *self._pass_lines(),
+            *map(str, self._pass_lines()),
             *reach.lines(self.exercise, is_campaign=True),
         ]
         lines = (*self.checklist.lines(), versions, self.exercise.summary(), *coverage)
         return [*filter(None, lines), *self._caveats()]
 
-    def _pass_lines(self) -> list[str]:
+    def _pass_lines(self) -> list[Line]:
         lines = reach.tested_lines(self.exercise)
         if self.exercise.load_s:  # a scenario has no load
             from splitbrain.harness.verdict import judge  # noqa: PLC0415 - a scenario needs no checkers
@@ -81,19 +91,13 @@ class Summary:
             lines += judge.pass_lines(self.exercise)
         return lines
 
-    def _cuts(self) -> list[str]:
-        return [f"note: {run}" for run in self.cut_runs]
-
     def _caveats(self) -> list[str]:
         return [
-            *self._cuts(),
+            *(f"note: {run}" for run in self.cut_runs),
             *(f"note: {limit}" for limit in self.exercise.disk_limits),
             *(f"warning: {warning}" for warning in self.warnings),
             *self.checker_error,
         ]
-
-    def _unknowns(self) -> list[str]:
-        return [] if self.valid == "invalid" else [f"unknown: {gap}" for gap in self.untested]
 
     def to_json(self) -> dict[str, Any]:
         return {

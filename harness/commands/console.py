@@ -13,10 +13,22 @@ from rich.segment import Segment
 from rich.text import Text
 
 from splitbrain.checkers.verdict.text import one_line, printable
+from splitbrain.harness.commands import layout
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.process.workflow_commands import disarmed
+from splitbrain.harness.rows import Line, Row
 
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
+LABEL_STYLE = "cyan"
+_HIGHLIGHTS = {
+    **{rf"\A *(?:{verdict.upper()}\b|{verdict}:)": style for verdict, style in STYLES.items()},
+    r"\A *(?:note|warning):": "yellow",
+    r"\A *stored in|\A *results in": LABEL_STYLE,
+    r"\Aok(?=  )": "green",
+    r"\AFAILED(?=  )": STYLES["invalid"],
+    r"\Aunknown(?=  )": "yellow",
+    r"(?s)\A.*<== violation": "red",
+}
 
 
 class Console(console.Console):
@@ -44,9 +56,34 @@ class Console(console.Console):
         for line in lines:
             self.print(line, highlight=False, markup=False, soft_wrap=True)
 
+    def show(self, *lines: str) -> None:
+        """Print lines of prose or of a table, in the colours and the wrapping of `harness.commands.layout`."""
+        width = layout.width_of(self.file)
+        for line in lines:
+            text = Text("\n".join(part for row in line.split("\n") for part in layout.wrapped(row, width)))
+            for pattern, style in _HIGHLIGHTS.items():
+                text.highlight_regex(pattern, style)
+            self.print(text, soft_wrap=True)
+
+    def show_rows(self, *lines: Line) -> None:
+        """Print the labelled rows of a summary, and the notes among them."""
+        width = layout.width_of(self.file)
+        for line, indented in zip(lines, layout.aligned(lines), strict=True):
+            if isinstance(line, Row):
+                text = Text("\n".join(layout.wrapped(one_line(indented), width)))
+                text.stylize(LABEL_STYLE, 0, len(layout.INDENT + line.label))
+                self.print(text, soft_wrap=True)
+            else:
+                self.show(indented.replace("\n", f"\n{layout.INDENT}"))
+
+    def show_subject(self, subject: str) -> None:
+        """Print the first line, which says what is tested."""
+        parts = layout.wrapped(one_line(subject), layout.width_of(self.file))
+        self.print(Text("\n".join(parts), style="bold"), soft_wrap=True)
+
     def print_verdict(self, verdict: Valid, text: str) -> None:
-        """Print the line with a command's verdict."""
-        self.print(Text.assemble((verdict.upper(), STYLES[verdict]), f"  {one_line(text)}"), soft_wrap=True)
+        """Print the last line, with a command's verdict."""
+        self.show(f"{verdict.upper()}  {one_line(text)}".rstrip())
 
     def render(
         self, renderable: console.RenderableType, options: console.ConsoleOptions | None = None

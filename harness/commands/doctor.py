@@ -31,10 +31,13 @@ from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, Se
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities
 from splitbrain.nemesis.linux.remedies import remedy
-from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.families import FAMILIES, family_of
+from splitbrain.nemesis.plan.kinds import FAULTS, KINDS, SCRIPTS
 
 NODES = ("n1", "n2", "n3", "n4", "n5")  # the cluster for which sample faults are drawn
 FAULTS_DRAWN = 24  # enough for every variant of a kind to come up
+EXAMINED = [name for name in KINDS if name not in SCRIPTS]
+NOT_SUPPORTED = "not supported on this cluster"
 
 
 class FaultReport(msgspec.Struct, frozen=True):
@@ -116,6 +119,9 @@ def main(args: argparse.Namespace) -> int:
 
     if args.json:
         value = {"machine": msgspec.to_builtins(facts), "clusters": msgspec.to_builtins(reports)}
+        for report in value["clusters"].values():  # scripts may rely on this list of kinds
+            listed = (*FAULTS, *requested_faults)
+            report["faults"] = {name: fault for name, fault in report["faults"].items() if name in listed}
         if args.heal:
             value["healed"] = heal_messages
         sys.stdout.write(json.dumps(value) + "\n")
@@ -124,7 +130,7 @@ def main(args: argparse.Namespace) -> int:
         if requested_faults:
             lines += _table(reports, requested_faults)
         elif args.verbose:
-            lines += _table(reports, FAULTS)
+            lines += _table(reports, EXAMINED)
         lines += heal_messages
         if args.heal and not heal_messages:
             lines.append("nothing was left behind by earlier runs")
@@ -150,8 +156,8 @@ def _requested_faults(args: argparse.Namespace) -> list[str]:
         if cluster_kind(name).needs_hosts and not args.hosts:
             raise ConfigError(f"cluster {name!r} needs hosts; give each with --node user@host")
     for name in args.faults or ():
-        if name not in FAULTS:
-            raise ConfigError(unknown_name("fault", name, FAULTS))
+        if name not in EXAMINED:
+            raise ConfigError(unknown_name("fault", name, EXAMINED))
     return list(args.faults or ())
 
 
@@ -170,13 +176,14 @@ def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterRep
             yield f"--cluster {name}: not available: {reason}"
             continue
         kinds_by_reason: dict[str, list[str]] = {}
-        for kind, fault in report.faults.items():
-            if not fault.can:
-                kinds_by_reason.setdefault("; ".join(filter(None, (fault.reason, fault.remedy))), []).append(
-                    kind
-                )
-        available = sum(fault.can for fault in report.faults.values())
-        yield f"--cluster {name}: available, and supports {available} of {len(report.faults)} kinds of fault"
+        for kind in dict.fromkeys((*FAMILIES, *report.faults)):
+            fault = report.faults[kind]
+            # The name of a family stands for those of its kinds that are unavailable for the same reason.
+            if not fault.can and (kind in FAMILIES or fault != report.faults[family_of(kind)]):
+                reason = "; ".join(filter(None, (fault.reason, fault.remedy)))
+                kinds_by_reason.setdefault(reason, []).append(kind)
+        available = sum(report.faults[family].can for family in FAMILIES)
+        yield f"--cluster {name}: available, and supports {available} of the {len(FAMILIES)} families of faults"
         for reason, kinds in kinds_by_reason.items():
             yield f"--cluster {name}: cannot inject {', '.join(kinds)} ({reason})"
 
@@ -204,9 +211,14 @@ def _report(cluster: str, config: Config) -> ClusterReport:
     except SetupError as error:
         return ClusterReport(False, str(error), {})
     why_unavailable = by_ability(missing_shims)
-    return ClusterReport(
-        True, "", {name: fault_report(name, network, other_mechanisms, why_unavailable) for name in FAULTS}
-    )
+    faults = {}
+    for name in EXAMINED:
+        is_failpoint = KINDS[name].draw_windows is not None
+        if is_failpoint and not CLUSTER_KINDS[cluster].is_traced:
+            faults[name] = FaultReport(False, "", NOT_SUPPORTED)
+        else:
+            faults[name] = fault_report(name, network, other_mechanisms, why_unavailable)
+    return ClusterReport(True, "", faults)
 
 
 def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
@@ -218,7 +230,7 @@ def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
 @functools.cache
 def _needs_of(name: str) -> tuple[str, ...]:
     """Return the abilities that a kind of fault needs, judged by a sample of its faults."""
-    drawn = itertools.islice(FAULTS[name].draw(NODES, Random(1)), FAULTS_DRAWN)
+    drawn = itertools.islice(KINDS[name].draw(NODES, Random(1)), FAULTS_DRAWN)
     return tuple(sorted({need for fault in drawn for need in backends.needs(fault, NODES)}))
 
 
@@ -244,7 +256,7 @@ def fault_report(
         else:
             mechanism, reason = others.get(need), refusals.get(need, "")
         if mechanism is None or need in refusals:
-            return FaultReport(False, "", reason or "not supported on this cluster", remedy(reason))
+            return FaultReport(False, "", reason or NOT_SUPPORTED, remedy(reason))
         mechanisms.append(mechanism)
     return FaultReport(True, ", ".join(dict.fromkeys(mechanisms)))
 

@@ -14,8 +14,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from rich.markup import escape
-
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import clusters
@@ -33,6 +31,7 @@ from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record.results import Results
+from splitbrain.harness.rows import Row
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
@@ -215,11 +214,8 @@ def main(args: argparse.Namespace) -> int:
         seed, plan = task.seed, task.draw()
         clusters.check(plan)
         with new_run(Path(config.store), plan) as run_dir:
-            console.print(
-                f"[bold]seed {seed}[/]: {counted(config.nodes, 'node')} running {escape(repr(Path(args.bin).name))}, "
-                f"workload {args.workload}",
-                highlight=False, soft_wrap=True,
-            )  # fmt: skip
+            nodes = f"{counted(config.nodes, 'node')} running {Path(args.bin).name!r}"
+            console.show_subject(f"{nodes}, workload {args.workload}, seed {seed}")
             execution = run_with_progress(plan, run_dir, console, rerun_command=command_of(plan.config, seed))
             if args.log_stderr:
                 _show_logs(execution.run_dir, console)
@@ -227,9 +223,8 @@ def main(args: argparse.Namespace) -> int:
                 _focus_on_protocol_error(execution),
                 console,
                 is_verbose=args.verbose,
-                is_seed_random=config.seed is None,
+                rows=[Row("network", _efficiency_line(execution.results))],
             )
-            console.print(_efficiency_line(execution.results), highlight=False, soft_wrap=True)
         return summarize(execution)
 
     campaign = Campaign(
@@ -240,7 +235,7 @@ def main(args: argparse.Namespace) -> int:
     for _ in campaign.run(range(first_seed, first_seed + args.test_count), work=run_and_print):
         pass
     if args.test_count > 1 and not campaign.tally.has_failure:
-        console.print_plain(*map(one_line, campaign.tally.summary().lines()))
+        console.show(*map(one_line, campaign.tally.summary().lines()))
         console.print_verdict(campaign.tally.valid, counted(campaign.tally.seeds, "test"))
     return campaign.tally.exit_code
 

@@ -15,7 +15,6 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.config.paths import from_here
@@ -32,6 +31,7 @@ JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.description = f"{parser.description}; writes nightly/summary.md and nightly/junit.xml"
     add = parser.add_argument
     add(
         "settings", type=Path, nargs="?", metavar="FILE",
@@ -159,12 +159,6 @@ def _next_steps(result: Night, args: argparse.Namespace) -> list[str]:
     if any(campaign.missing_checks for campaign in result.campaigns):
         return [f"next, run the missing basic checks, which come before further seeds: {again}"]
 
-    # Each night draws new seeds. The gaps are those of the first suite that has any: one on real servers.
-    for campaign in result.campaigns:
-        if campaign.tally.exercise.profile:
-            suite, file = campaign.suite, args.settings or settings.default_file()
-            origin = next_steps.Origin(suite.config, suite.explicit, file, options=jobs).without(["store"])
-            return next_steps.after_pass(campaign.tally.exercise, origin, "test more seeds", again)
     return [f"next, test more seeds: {again}"]
 
 

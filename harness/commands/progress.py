@@ -60,7 +60,7 @@ class ProgressLine:
 
     def announce(self, message: str) -> None:
         """Print a line at once, and keep it."""
-        self._console.print_plain(one_line(message))
+        self._console.show(one_line(message))
 
 
 class RunProgress:

@@ -8,28 +8,25 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from msgspec.structs import replace
-from rich.markup import escape
-
 from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.unknown import REASONS
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters import left_running
 from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine, RunProgress
 from splitbrain.harness.commands.recording import new_run
-from splitbrain.harness.config import flags
-from splitbrain.harness.config.obstacles import omit
+from splitbrain.harness.config import Config, flags
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import EXIT_CODES, Valid
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.record import files
 from splitbrain.harness.report import summary
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import CrashInMeasurementError, Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.prepare import CONCURRENCY_ONLY, Prepared, prepare
-from splitbrain.harness.verdict import exercise, report
-from splitbrain.harness.verdict.signature import describe_and_quote
+from splitbrain.harness.verdict import report
 
 EXAMPLES = """\
 examples:
@@ -69,14 +66,16 @@ def main(args: argparse.Namespace) -> int:
     try:
         plan, rerun_command, prepared = plan_of(args)
     except CrashInMeasurementError as crash:
-        console.print_plain("a node exited while the system was measured, so that run is judged")
+        console.show("a node exited while the system was measured, so that run is judged")
         print_summary(crash.execution, console, is_verbose=args.verbose)
         return _conclude(crash.execution, args)
     plan = single_run.validate_plan(plan)
     if args.leave_running:
         left_running.check(plan)
     with new_run(Path(plan.config.store), plan) as run_dir:
-        console.print(_headline(plan), highlight=False, soft_wrap=True)
+        console.show_subject(subject_of_plan(plan))
+        if args.verbose:
+            console.show(*_timing_lines(plan.config))
         with left_running.deferred(is_on=args.leave_running) as nodes:
             execution = run_with_progress(plan, run_dir, console, rerun_command=rerun_command)
             execution = execution.explained(prepared.choices(plan.seed))
@@ -85,11 +84,9 @@ def main(args: argparse.Namespace) -> int:
             execution,
             console,
             is_verbose=args.verbose,
-            is_seed_random=prepared.config.seed is None,
+            rows=nodes.lines,
             origin=next_steps.Origin(prepared.config, prepared.explicit, args.config),
         )
-        if nodes.lines:
-            console.print_plain(*nodes.lines)
         return _conclude(execution, args)
 
 
@@ -112,26 +109,32 @@ def plan_of(args: argparse.Namespace) -> tuple[Plan, str, Prepared]:
     return plan, settings.rerun_command(plan.config, plan.seed, fault_plan), prepared
 
 
-def _headline(plan: Plan) -> str:
-    config = plan.config
+def subject_line(config: Config, *details: str) -> str:
+    """Say what is tested. The `details` end the line."""
     if config.is_scenario:
-        faults = escape(", ".join(config.faults)) or "none"
-        return f"[bold]seed {plan.seed}[/]: scenario {escape(short(config.system))}, faults: {faults}"
-    bug = f", seeded bug {config.bug}" if config.bug else ""
-    fault_source = "from a fault plan" if plan.faults else "none"
-    timing_note = ""
-    if config.faults and timing_of(config) is not None:
-        failover = f"a failover of {config.failover_s:g} s" if config.failover_s else "no failover"
-        timing_note = f"; faults are timed for {failover} and a restart of {config.restart_s or 0:g} s"
+        return ", ".join([f"scenario {short(config.system)}", *details])
     depth = " (with sockets, HTTP and files)" if config.depth == "whole" else ""
     location = "in the simulator" if config.cluster_kind.is_simulated else f"on cluster {config.cluster}"
-    return (
-        f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} {location}{depth}, "
-        f"{counted(config.nodes, 'node')}, workload "
-        f"{escape(short(config.workload))}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
-        f"{config.time_limit_s:g} s, {counted(len(plan.faults), 'fault')} planned ("
-        f"{escape(', '.join(config.faults)) or fault_source}){bug}{timing_note}"
-    )
+    bug = f" with the seeded bug {config.bug}" if config.bug else ""
+    return ", ".join([f"{short(config.system)}{bug} {location}{depth}", *details])
+
+
+def subject_of_plan(plan: Plan) -> str:
+    config = plan.config
+    load = [
+        counted(config.nodes, "node"),
+        f"workload {short(config.workload)}",
+        counted(config.concurrency, "client"),
+        f"{config.time_limit_s:g} s",
+    ]
+    return subject_line(config, *([] if config.is_scenario else load), f"seed {plan.seed}")
+
+
+def _timing_lines(config: Config) -> list[str]:
+    if not config.faults or config.is_scenario or timing_of(config) is None:
+        return []
+    failover = f"a failover of {config.failover_s:g} s" if config.failover_s else "no failover"
+    return [f"faults are timed for {failover} and a restart of {config.restart_s or 0:g} s"]
 
 
 def run_with_progress(plan: Plan, run_dir: Path, console: Console, *, rerun_command: str = "") -> Execution:
@@ -175,69 +178,63 @@ def print_summary(
     console: Console,
     *,
     is_verbose: bool = False,
-    is_seed_random: bool = False,
+    rows: Sequence[Line] = (),
     origin: next_steps.Origin | None = None,
 ) -> None:
-    """Print the evidence and the conclusion of a run. With an `origin`, a pass on real servers has next steps."""
-    margin = [] if execution.results.verdict == "valid" and not is_verbose else [""]
-    console.print_plain(*margin, *summary.evidence(execution, is_verbose=is_verbose), *margin)
-    results, figures, steps = execution.results, exercise.of_checks(execution.checks), []
+    """Print all that follows a run, with further `rows`. With an `origin`, a pass on real servers has a next step."""
+    print_evidence(summary.evidence(execution, is_verbose=is_verbose), console)
+    results, steps = execution.results, [*rows]
     if results.failure is not None:
-        steps = [f"{name} it: {files.command(name, results.run_dir)}" for name in ("replay", "shrink")]
-    elif results.verdict == "valid" and figures and figures.profile and origin:
-        steps = _steps_after_pass(figures, origin)
-    print_conclusion(
-        execution,
-        console,
-        results.verdict,
-        steps,
-        is_verbose=is_verbose,
-        is_seed_random=is_seed_random,
-    )
+        rerun = results.rerun_command or ""
+        is_exact = execution.plan.config.repeatability == "exact"
+        if rerun and (is_verbose or len(rerun) <= RERUN_CHARS_MAX):
+            steps.append(Row("rerun", rerun))
+        if len(steps) == len(rows) or not is_exact:
+            steps.append(Row("replay", files.command("replay", results.run_dir)))
+        steps.append(Row("shrink", files.command("shrink", results.run_dir)))
+    elif results.rerun_command:
+        steps.append(Row("rerun", results.rerun_command))
+    elif results.verdict == "valid" and origin and not execution.plan.config.cluster_kind.is_simulated:
+        steps += next_steps.first_sweep(_for_sweep(origin))
+    print_conclusion(execution, console, results.verdict, steps, is_verbose=is_verbose)
 
 
-def _steps_after_pass(figures: exercise.Exercise, origin: next_steps.Origin) -> list[str]:
-    """Propose a sweep that chooses its own faults and load, except what the user's file has fixed."""
-    if not origin.config.cluster_kind.is_external:  # there, a sweep has only the faults that it is given
-        in_file = origin.names_in_file()
-        origin = origin.without([name for name in SETTINGS_OF_ONE_RUN if name not in in_file])
-        if "faults" in in_file:
-            figures = replace(figures, narrowing=omit("`faults` is set", "--fault"))
-    return next_steps.after_pass(figures, origin, "look for bugs", origin.sweep_command())
+def _for_sweep(origin: next_steps.Origin) -> next_steps.Origin:
+    """Let a sweep choose its own faults and load, except what the user's file has fixed."""
+    if origin.config.cluster_kind.is_external:  # there, a sweep has only the faults that it is given
+        return origin
+    in_file = origin.names_in_file()
+    return origin.without([name for name in SETTINGS_OF_ONE_RUN if name not in in_file])
+
+
+def print_evidence(lines: Sequence[str], console: Console) -> None:
+    """Print the evidence of a failure or of an unknown verdict, if there is any, between two empty lines."""
+    if lines:
+        console.show("", *lines, "")
 
 
 def print_conclusion(
     execution: Execution,
     console: Console,
     verdict: Valid,
-    steps: Sequence[str],
+    steps: Sequence[Line],
     *,
     is_verbose: bool,
-    is_seed_random: bool = False,
+    outcome: str = "",
 ) -> None:
-    """Print the verdict, the run directory, the next steps, and the seed last."""
+    """Print the rows, the next steps, the run directory, and the verdict. An `outcome` opens the verdict's text."""
     results, run_dir = execution.results, execution.results.run_dir
-    times = (
-        "{:.1f} s simulated in {:.1f} s"
-        if execution.plan.config.cluster_kind.has_virtual_time
-        else "ran for {:.1f} s, {:.1f} s in total"
-    )
-    console.print_verdict(
-        verdict,
-        f"{results.ops} ops: {results.ok} ok, {results.fail} fail, {results.info} info (outcome unknown); "
-        f"{report.fault_count(results, len(execution.plan.faults))}; "
-        f"{times.format(results.sim_seconds, results.wall_seconds)}",
-    )
-    if execution.plan.config.cluster_kind.is_external and not execution.plan.faults:
-        console.print_plain(CONCURRENCY_ONLY)
-    if results.verdict == "invalid" and results.signature:
-        console.print_plain(
-            f"failure: {one_line(describe_and_quote(results.signature, is_brief=not is_verbose))}"
-        )
-    rerun = report.rerun_lines(results)
+    rows = summary.rows(execution, is_verbose=is_verbose)
+    if execution.plan.config.cluster_kind.is_external and not execution.plan.faults and verdict != "invalid":
+        rows.append(CONCURRENCY_ONLY)
     if results.failure is not None:
-        steps = [f"read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it", *steps]
-        rerun = [line for line in rerun if is_verbose or len(line) <= RERUN_CHARS_MAX]
-    console.print_plain(*rerun, f"stored in {one_line(run_dir)}", *(f"  {one_line(step)}" for step in steps))
-    seed_origin = "random " if is_seed_random else ""
-    console.print(f"this run used {seed_origin}[bold]seed {results.seed}[/]", highlight=False)
+        rows.append(Row("report", str(Path(run_dir) / files.PAGE)))
+    console.show_rows(*rows, *steps, f"stored in {one_line(run_dir)}")
+
+    if results.verdict == "invalid" and results.signature:
+        text = f'seed {results.seed}, signature: "{results.signature}"'
+    elif results.verdict == "unknown" and results.code in REASONS:
+        text = f"seed {results.seed}: {REASONS[results.code].cause}"
+    else:
+        text = f"seed {results.seed}, in {results.wall_seconds:.1f} s"
+    console.print_verdict(verdict, f"{outcome}; {text}" if outcome else text)

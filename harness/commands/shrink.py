@@ -177,7 +177,7 @@ class _Display:
             f"{counted(search.attempts, 'attempt')} ({search.seconds:.1f} s); {end}"
         )
         for line in exactness(execution.results.facts):
-            self.print(one_line(line))
+            self.print(one_line(str(line)))
         self.print(f"stored in {one_line(str(execution.run_dir))}")
         self.print(f"to replay the stored run: {files.command('replay', execution.run_dir)}")
         self.print(f"the original run used seed {original.seed}")

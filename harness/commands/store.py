@@ -154,6 +154,10 @@ def _stale_report_warning(run_dir: Path) -> list[str]:
 
 
 def _add_prune(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Remove and compress old runs; failures are always kept. To remove a failure, or runs by their age, "
+        "simply delete their folders."
+    )
     add = parser.add_argument
     add(
         "--passes", type=int, default=PASSES_DEFAULT, metavar="N",

@@ -22,21 +22,25 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.verdict.text import one_line, shell_command
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool, results_file
 from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
 from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.run import subject_line
 from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.config import Config, Resolved, flags, overlay, read_toml, seconds
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.credentials.settings import concealed
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.config.requirements import with_added_faults
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, RefusedCall, SplitbrainError
 from splitbrain.harness.nightly.accepted_bugs import AcceptedBugs
 from splitbrain.harness.record import files, left_behind, store
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task, result_of
@@ -144,7 +148,7 @@ def main(args: argparse.Namespace) -> int:
     pool.job_count(args.jobs)  # reject a bad --jobs before the results file is created
     console = Console(stderr=args.json)
     if args.guided:
-        console.print_plain(GUIDED_NOTE)
+        console.show(GUIDED_NOTE)
     with contextlib.ExitStack() as stack:
         resolved = settings.load(args.config, flags.options_of(args))
         sources = _accept_sources(args)
@@ -161,9 +165,7 @@ def main(args: argparse.Namespace) -> int:
         if file.header.config.cluster_kind.is_external:
             data_list = file.path.with_name(left_behind.FILE)
             stack.enter_context(left_behind.listed_in(data_list))
-            console.print_plain(
-                f"{data_list} lists the data that each run leaves behind, and how to remove it"
-            )
+            console.show(f"{data_list} lists the data that each run leaves behind, and how to remove it")
         # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
         jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
         # Queue no seed ahead on real servers: it would start even after --budget, and aim at sites already covered.
@@ -175,6 +177,7 @@ def main(args: argparse.Namespace) -> int:
             workers = stack.enter_context(dask.connect(args.dask, queued=queued))
         if args.resume is not None:
             resolved = Resolved(file.header.config, file.header.explicit)
+        console.show_subject(_subject(file.header, until_s))
         sweep = _Sweep(file, workers, until_s, console, args, accepted)
         for crash in crashes:
             sweep.add_crash(crash)
@@ -183,14 +186,23 @@ def main(args: argparse.Namespace) -> int:
         )
         sweep.run(calibrate, has_spare_core=jobs > 1 and file.header.config.cluster_kind.is_parallel)
         display = sweep.display
-        console.print_plain(*display.closing_lines(), one_line(f"results in {file.path}"))
+        display.print_failures()
+        steps = _next_steps(display, file, args, until_s)
         if command := _command_past((bug for bug in display.bugs() if not accepted.entry_for(bug)), args):
-            console.print_plain(f"to look for other bugs: {command}")
+            steps.append(Row("or", f"look for other bugs: {command}"))
+        console.show_rows(*display.rows(), *steps, one_line(f"results in {file.path}"))
         console.print_verdict(display.tally.valid, display.totals())
-        console.print_plain(*_next_steps(display, file, args, until_s))
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
     return display.tally.exit_code
+
+
+def _subject(header: Header, until_s: float | None) -> str:
+    config = header.config
+    texts = {"nodes": counted(config.nodes, "node"), "workload": f"workload {short(config.workload)}"}
+    given = [text for name, text in texts.items() if name in header.explicit]  # seeds may draw the others
+    extent = f"for {until_s:g} s" if until_s is not None else f"of seeds {header.first}:{header.last}"
+    return subject_line(config, *given, f"a sweep {extent}")
 
 
 def _budget_of(args: argparse.Namespace) -> tuple[str, str | None]:
@@ -219,7 +231,7 @@ def _command_past(bugs: Iterable[Result], args: argparse.Namespace) -> str:
 
 def _next_steps(
     display: SweepDisplay, file: ResultsFile, args: argparse.Namespace, until_s: float | None
-) -> list[str]:
+) -> list[Line]:
     tally = display.tally
     resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
     if file.header.config.cluster_kind.is_external:
@@ -232,19 +244,19 @@ def _next_steps(
     if args.resume is not None and budget is not None and until_s:  # the results file lacks this value
         resume_command += [flag, budget]
     if tally.is_interrupted:
-        return [f"interrupted; resume with: {shell_command(*resume_command)}"]
+        return [next_steps.step("interrupted; resume with", shell_command(*resume_command))]
     if run_dir := display.first_stored_failure():
-        return [f"next, shrink the failure: {files.command('shrink', run_dir)}"]
+        return [next_steps.step("shrink the failure", files.command("shrink", run_dir))]
     origin, first, last = _origin(file.header, args, until_s), file.header.first, file.header.last
     if tally.valid != "valid":
         same_seeds = origin if until_s else dataclasses.replace(origin, length=("--seeds", f"{first}:{last}"))
-        return [f"next, fix the cause that is reported above, and sweep again: {same_seeds.sweep_command()}"]
+        return [next_steps.step("fix the cause above, and sweep again", same_seeds.sweep_command())]
     if tally.seeds < last - first:
         more_seeds = shell_command(*resume_command)
     else:
         next_seeds = dataclasses.replace(origin, length=("--seeds", f"{last}:{2 * last - first}"))
         more_seeds = next_seeds.sweep_command()
-    return next_steps.after_pass(tally.exercise, origin, "test more seeds", more_seeds)
+    return [next_steps.step("try more seeds", more_seeds)]
 
 
 def _origin(header: Header, args: argparse.Namespace, until_s: float | None) -> next_steps.Origin:
@@ -268,7 +280,7 @@ def _stored_until_s(header: Header, console: Console) -> float | None:
         return header.until_s
     if (header.first, header.last) != seed_range(SEEDS_UNTIL):
         return None
-    console.print_plain(UNTIL_UNKNOWN_NOTE)
+    console.show(UNTIL_UNKNOWN_NOTE)
     return UNTIL_UNKNOWN_S
 
 

@@ -22,6 +22,7 @@ from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature, describe
 
@@ -50,6 +51,7 @@ class SweepDisplay:
         self.accepted_runs: dict[str, int] = {}
         self.cut_short = 0
         self.progress = ProgressLine(console)
+        self._console = console
         self._total = total
         self._is_verbose = is_verbose
         self._resumed_seeds = tally.seeds
@@ -70,53 +72,65 @@ class SweepDisplay:
         """Update the line of progress."""
         self.progress.show(self.totals() + self._time_left())
 
-    def closing_lines(self) -> list[str]:
-        """Return the lines before the verdict: each group of failures, and what was not tested."""
-        groups = self._groups()
+    def print_failures(self) -> None:
+        """Print each group of failures, and why the seeds together have tested too little."""
+        console, groups = self._console, self._groups()
         if not self._is_verbose:
             # Leave out the seeds that only tested too little, unless they decide the verdict.
             deciding = self.tally.failures()
             groups = [group for group in groups if group in deciding]
-        lines = []
         for number, group in enumerate(groups[:GROUPS_SHOWN]):
-            lines += [*self._group_lines(group, has_timeline=number < TIMELINES_SHOWN), ""]
+            console.show("", *self._group_lines(group, has_timeline=number < TIMELINES_SHOWN))
+            console.show_rows(*self._group_rows(group))
+        rest = [one_line(reason) for reason in self.tally.summary().unknowns()]
         if len(groups) > GROUPS_SHOWN:
-            lines.append(
-                f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
+            rest.insert(
+                0, f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
             )
-        lines += (
-            one_line(f"accepted in {counted(runs, 'run')}: {entry}")
-            for entry, runs in self.accepted_runs.items()
-        )
+        if rest:
+            console.show("", *rest)
+        if groups or rest:
+            console.show("")
+
+    def rows(self) -> list[Line]:
+        """Return what the sweep has tested, and what weakens it."""
+        summary = self.tally.summary().rows(is_verbose=self._is_verbose)
+        rows: list[Line] = [line if isinstance(line, Row) else one_line(line) for line in summary]
+        for entry, runs in self.accepted_runs.items():
+            rows.append(one_line(f"accepted in {counted(runs, 'run')}: {entry}"))
         if self.cut_short:
-            lines.append(f"an accepted failure cut {counted(self.cut_short, 'run')} short")
-        lines += map(one_line, self.tally.summary().lines(is_verbose=self._is_verbose))
-        return [*lines, *self._statistics()] if self._is_verbose else lines
+            rows.append(f"an accepted failure cut {counted(self.cut_short, 'run')} short")
+        return [*rows, *self._statistics()] if self._is_verbose else rows
 
     def _group_lines(self, group: Group, *, has_timeline: bool) -> Iterator[str]:
         first = group.first
         finding = one_line(describe(first.signature)) if first.is_failure else "no verdict was reached"
         yield f"{first.valid} in {counted(group.count, 'run')}: {finding}; {_runs_of(group.seeds, group.basic_checks)}"
-        for other, seeds in group.other_signatures.items():
-            yield f"    also in {_runs_of(seeds) or 'a basic check'}: {one_line(describe(other))}"
         if first.valid == "unknown":
             run = f"the check {first.basic_check}" if first.basic_check else f"seed {first.seed}"
-            yield f"    why {run} is unknown: {one_line(first.reason)}"
+            yield f"  why {run} is unknown: {one_line(first.reason)}"
             if not first.is_failure:  # the cause of a crash comes with its timeline
-                yield from (f"      {truncate(one_line(line), LINE_CHARS)}" for line in first.further_reasons)
+                yield from (f"    {truncate(one_line(line), LINE_CHARS)}" for line in first.further_reasons)
         # In verbose output, the checklist has the rule.
         has_rule = group.basic_checks and first.valid == "invalid" and not self._is_verbose
         if has_rule and (rule := self.tally.checklist.entry(group.basic_checks[0]).rule):
-            yield f"    the rule under test: {rule}"
+            yield f"  the rule under test: {rule}"
         if group.run_dir is not None:
             yield from _evidence(
                 Path(group.run_dir), Signature.parse(first.signature), has_timeline=has_timeline
             )
+        for other, seeds in group.other_signatures.items():
+            yield f"also in {_runs_of(seeds) or 'a basic check'}: {one_line(describe(other))}"
+
+    def _group_rows(self, group: Group) -> Iterator[Line]:
+        first = group.first
+        if first.is_failure:
+            yield one_line(f'signature: "{first.signature}"')
         # With a stored run, the long command of a seed is rarely needed.
         if first.command and (self._is_verbose or group.run_dir is None):
-            yield f"    to rerun this {'check' if first.basic_check else 'seed'}: {first.command}"
+            yield Row("rerun", first.command)
         if group.run_dir is not None:
-            yield f"    to replay the stored run: {files.command('replay', group.run_dir)}"
+            yield Row("replay", files.command("replay", group.run_dir))
 
     def bugs(self) -> list[Result]:
         """Return the bugs of the groups in the summary; see `Result.by_bug`."""
@@ -224,7 +238,7 @@ def _evidence(run_dir: Path, signature: Signature, *, has_timeline: bool) -> lis
     causes = [failure.reason]
     if not failure.operations and (messages := results.details.get(failure.check, {}).get("lines")):
         causes = first_and_last([line for message in messages for line in one_message(message).split("\n")])
-    lines = [truncate(one_line(f"    {cause}"), LINE_CHARS) for cause in causes]
+    lines = [truncate(one_line(f"  {cause}"), LINE_CHARS) for cause in causes]
     if has_timeline and not (table := excerpt.read(run_dir, failure)).is_trivial:
         lines += [truncate(one_line(line)) for line in table.lines()]
     return [line for line in lines if line.strip()]

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
+from splitbrain.harness.commands import layout
 from splitbrain.harness.process.workflow_commands import disarmed
 
 
@@ -76,7 +77,10 @@ def write_error(message: str) -> None:
         from splitbrain.checkers.verdict.text import one_message  # noqa: PLC0415 - as above
 
         message = one_message(message)
-    sys.stderr.write(f"{disarmed(message)}\n")
+    first, *quoted = disarmed(message).split("\n")  # a quoted log or converter keeps its lines
+    sys.stderr.writelines(
+        f"{line}\n" for line in (*layout.wrapped(first, layout.width_of(sys.stderr)), *quoted)
+    )
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 An adapter is the user's class that connects splitbrain to a database. The checks are in `adapter_checks`. The exit code
 is 0 if all that apply pass, 1 if one fails, and 2 if one could not be made.
-A pass ends with the next steps.
 """
 
 from __future__ import annotations
@@ -15,16 +14,15 @@ import os
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from msgspec import structs
-from rich.markup import escape
-
 from splitbrain.checkers.formats.stores import SUFFIXES, without_compression
 from splitbrain.checkers.verdict.text import shell_command
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.node_files import finished_afterwards
@@ -35,16 +33,25 @@ from splitbrain.harness.commands.adapter_checks import WITHOUT_PROBE, Finding, V
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.isolation_check import check_isolation
 from splitbrain.harness.commands.member_checks import check_members
+from splitbrain.harness.commands.run import subject_line
 from splitbrain.harness.config import Config, Resolved, availability, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.obstacles import PAYLOADS, WITHOUT_FAULTS, WORKLOADS
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.resolve import overlay, resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
-from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
+from splitbrain.harness.errors import (
+    EXIT_CODES,
+    EXIT_INVALID,
+    EXIT_UNKNOWN,
+    EXIT_VALID,
+    ConfigError,
+    SplitbrainError,
+)
 from splitbrain.harness.plan.option_values import low_thresholds
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, store
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.systems import adapter_errors, payloads
@@ -52,7 +59,7 @@ from splitbrain.harness.systems.capabilities import Capability, capabilities_of,
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import gaps
+from splitbrain.harness.verdict import gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.workloads.own import Workload
 
@@ -70,12 +77,8 @@ UNTESTED_ON_EXTERNAL = (
     "late responses and stale reads were not tested; they need nodes that splitbrain starts"
 )
 UNTESTED_WITHOUT_PROBE = "no operation was tested; check yourself how the adapter treats retries and timeouts"
-MARKS = {
-    "ok": "[green]ok     [/]",
-    "wrong": "[bold red]FAILED [/]",
-    "unknown": "[yellow]unknown[/]",
-    "skipped": "skipped",
-}
+MARKS = {"ok": "ok", "wrong": "FAILED", "unknown": "unknown", "skipped": "skipped"}
+TOTALS = {"wrong": "failed", "unknown": "could not be made", "ok": "ok", "skipped": "skipped"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -136,13 +139,14 @@ def main(args: argparse.Namespace) -> int:
     plan = draft.plan(seed=0)
     clusters.check(plan)
     console = Console(stderr=args.json)
+    console.show_subject(subject_line(config, counted(config.nodes, "node"), "checks of its adapter"))
     findings: list[Finding] = []
     if probe_for(workloads) is None:
         findings.append(WITHOUT_PROBE)
         _print_finding(WITHOUT_PROBE, console)
     with _log_directory(Path(config.store), findings) as directory:
         cluster = clusters.make_cluster(plan, system_of(tried), directory)
-        cluster.announce_waits(console.print_plain)
+        cluster.announce_waits(console.show)
         assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
 
         async def verify() -> str:
@@ -256,19 +260,18 @@ def _conclude(
     untested = UNTESTED_ON_EXTERNAL if config.cluster_kind.is_external else ""
     if WITHOUT_PROBE in findings:
         untested = UNTESTED_WITHOUT_PROBE
-    for note in filter(
-        None,
-        (
-            untested,
-            node_errors and f"the nodes logged exceptions: {node_errors}",
-            duration,
-        ),
-    ):
-        console.print_plain(f"note: {note}")
+    notes = (untested, node_errors and f"the nodes logged exceptions: {node_errors}", duration)
+    rows: list[Line] = [f"note: {note}" for note in notes if note]
     if logs:
-        console.print_plain(f"the logs of the nodes and the clients are in {logs}")
-    if exit_code != EXIT_INVALID:
-        console.print_plain(*_next_steps(args, suite, config, capabilities))
+        rows.append(Row("logs", logs))
+    else:
+        rows = [*_untested(suite, config, capabilities), *rows, *_next_step(args, suite, config)]
+    console.show("")
+    console.show_rows(*rows)
+    counts: Counter[str] = Counter(finding.result for finding in findings)
+    totals = ", ".join(f"{counts[result]} {word}" for result, word in TOTALS.items() if counts[result])
+    verdict = next(verdict for verdict, code in EXIT_CODES.items() if code == exit_code)
+    console.print_verdict(verdict, f"{counted(len(findings), 'check')} of the adapter: {totals}")
     if args.json:
         summary = {
             "system": system_of(config).name,
@@ -345,57 +348,53 @@ def _print_logged_errors(cluster: RealCluster, findings: list[Finding], console:
             console.print_plain(line)
 
 
-def _next_steps(
-    args: argparse.Namespace, suite: Resolved, config: Config, capabilities: list[Capability]
-) -> list[str]:
+def _next_step(args: argparse.Namespace, suite: Resolved, config: Config) -> list[Row]:
     served = [name for name in system_of(config).contracts if name != "causal"]
     tested, given = clusters.with_nodes(suite.config), {"system", "cluster", *suite.explicit}
-    if args.system.endswith(".toml"):
-        origin = next_steps.Origin(tested, given, Path(args.system)).without(["store"])
-        only = ["--suite", args.suite] if args.suite else []
-        command = shell_command("splitbrain", "nightly", args.system, *only)
-        if flags.options_of(args).keys() - {"system"}:  # a night takes no such flags
-            command = origin.sweep_command()
-    else:
+    if not args.system.endswith(".toml"):
         if served and tested.workload not in served:  # the adapter lacks the methods of the default
             tested, given = tested.replace(workload=served[0]), {*given, "workload"}
-        origin = next_steps.Origin(tested, given)
-        command = origin.sweep_command()
+        return next_steps.first_sweep(next_steps.Origin(tested, given))
+    if flags.options_of(args).keys() - {"system"}:  # a night takes no such flags
+        return next_steps.first_sweep(next_steps.Origin(tested, given, Path(args.system)).without(["store"]))
+    only = ["--suite", args.suite] if args.suite else []
+    return [next_steps.step("look for bugs", shell_command("splitbrain", "nightly", args.system, *only))]
 
+
+def _untested(suite: Resolved, config: Config, capabilities: list[Capability]) -> list[Line]:
+    """Return a row on what the adapter does not yet let a sweep test."""
+    served = [name for name in system_of(config).contracts if name != "causal"]
     off = {}
     for item in capabilities:
         needs_faults = item.subject not in WITHOUT_FAULTS
         if item.obstacle and not (needs_faults and config.cluster_kind.is_external):
             off[item.subject] = item.obstacle
-    if tested.workload not in payloads.WORKLOADS:
+    if suite.config.workload not in payloads.WORKLOADS:
         off.pop(PAYLOADS, None)
-    if len(served) < 2 or "workload" in given:  # a sweep draws no workloads if it is given one
+    if len(served) < 2 or "workload" in suite.explicit:  # a sweep draws no workloads if it is given one
         off.pop(WORKLOADS, None)
-    elif WORKLOADS in off and off[WORKLOADS].lines:
-        off[WORKLOADS] = structs.replace(off[WORKLOADS], lines=(f"sweep_workloads = {served!r}",))
-    untested = gaps.gaps_of(Exercise(obstacles=off), is_campaign=True)
-    return next_steps.for_gaps(untested, origin, "look for bugs", command)
+    return reach.untested_lines(gaps.gaps_of(Exercise(obstacles=off), is_campaign=True), "--verbose")
 
 
 def _print_capabilities(capabilities: list[Capability], console: Console) -> None:
     console.print_plain("\nwhat the adapter allows a sweep to test:")
     if titles := [item.title for item in capabilities if item.is_on]:
-        console.print_plain(f"on       {', '.join(titles)}")
+        console.show(f"on       {', '.join(titles)}")
     for item in capabilities:
         if not item.is_on:
-            console.print_plain(f"off      {item.title}: {item.why_off}")
+            console.show(f"off      {item.title}: {item.why_off}")
 
 
 def _print_finding(finding: Finding, console: Console) -> None:
     is_brief = finding.result in ("ok", "skipped")
     text = f"{finding.what}: {finding.why}" if finding.why and is_brief else finding.what
-    console.print(f"{MARKS[finding.result]}  {escape(text)}", highlight=False, soft_wrap=True)
+    console.show(f"{MARKS[finding.result]:<7}  {text}")
     if finding.why and not is_brief:
-        console.print_plain(f"         {finding.why}")
+        console.show(f"         {finding.why}")
     if finding.result == "wrong":
         culprit = (
             "the server may be at fault, or the adapter"
             if finding.may_be_server
             else "the adapter or its driver is at fault"
         )
-        console.print_plain(f"         {culprit}")
+        console.show(f"         {culprit}")

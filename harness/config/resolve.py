@@ -16,7 +16,10 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict, replace
 
+from splitbrain.checkers.verdict.text import shell_command
+from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness.config import addresses, availability, dates
+from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.model import Config, ScenarioConfig, explicit_settings
 from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
 from splitbrain.harness.config.paths import anchored, with_absolute_paths
@@ -27,6 +30,7 @@ from splitbrain.harness.config.table import (
 from splitbrain.harness.config.toml_files import line_of, read_toml
 from splitbrain.harness.config.validation import convert, normalize_types, require_runnable, validate
 from splitbrain.harness.errors import ConfigError
+from splitbrain.nemesis.plan.composition import split_lists
 
 SCENARIO_WORKLOAD = "scenario"
 CLUSTER_TEST_S = 20.0  # the default time limit of a test on a cluster
@@ -36,6 +40,7 @@ FAULTS_OF_A_KIND = 5  # the approximate number of faults of each kind in such a 
 FIXED_BY_TEST = ("faults", "time_limit_s", "fault_interval_s")
 ACCEPT_KEYS = ("accept", "failures")  # a sweep reads these too
 NIGHTLY_KEYS = ("suites", "budget", "runs", "artifacts", "artifacts_size", *ACCEPT_KEYS)
+SUITE_KEYS = ("share", "renamed_from")  # of a suite, beside the settings of its runs
 
 
 class Resolved(NamedTuple):
@@ -66,10 +71,7 @@ def resolve(
         ConfigError: the file is unreadable, or a setting is unknown, out of range or does not apply.
     """
     given = canonical(_without_none(options))
-    in_file = read_toml(file) if file is not None else {}
-    # The file of a run may also have suites.
-    other_keys = NIGHTLY_KEYS if "system" in in_file else ACCEPT_KEYS
-    in_file = {key: value for key, value in in_file.items() if key not in other_keys}
+    in_file = _settings_in(file) if file is not None else {}
     # `anchored` resolves each relative path against these folders, in order: the file's, then the current one.
     folders = (file.parent if file is not None else beside or Path(), Path())
     cluster = given.get("cluster", in_file.get("cluster"))
@@ -87,6 +89,58 @@ def resolve(
         if file is None or error.setting not in set(map(name_of, in_file)) or error.setting in given:
             raise
         raise ConfigError(f"{file}: {error}{line_of(file, error.setting)}") from None
+
+
+def _settings_in(file: Path) -> dict[str, Any]:
+    """Return the settings of a run in a file: those at its top, or else those of its only suite."""
+    table = read_toml(file)
+    if "system" in table or "suites" not in table:
+        other_keys = NIGHTLY_KEYS if "system" in table else ACCEPT_KEYS
+        return {key: value for key, value in table.items() if key not in other_keys}
+
+    if stray := next((key for key in table if key not in NIGHTLY_KEYS), None):
+        raise ConfigError(f"{file}: {stray} is outside of any suite; move it into one{line_of(file, stray)}")
+    if not isinstance(table["suites"], dict) or not table["suites"]:
+        raise ConfigError(
+            f'{file}: there is no suite; add one, as [suites.registers] with workload = "register"'
+        )
+    suites = expand_versions(file, table["suites"])
+    if len(suites) > 1:
+        command = shell_command("splitbrain", "nightly", str(file), "--suite", next(iter(suites)))
+        raise ConfigError(f"{file} has the suites {listed(list(suites))}; run one with `{command}`")
+    [(_, settings)] = suites.values()
+    return {key: value for key, value in settings.items() if key not in SUITE_KEYS}
+
+
+def expand_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str, Mapping[str, Any]]]:
+    """Return each suite with the name of its table and its settings; a table with `versions` makes one for each.
+
+    >>> expand_versions(Path(), {"pg": {"nodes": 1, "versions": {"13": {"image": "postgres:13"}}}})
+    {'pg-13': ('pg', {'nodes': 1, 'image': 'postgres:13'})}
+    """
+    suites: dict[str, tuple[str, Mapping[str, Any]]] = {}
+    for table, given in tables.items():
+        shared = dict(given) if isinstance(given, dict) else {}
+        versions = shared.pop("versions", {"": {}})  # by default one unnamed version that overrides nothing
+        if not (
+            versions and isinstance(versions, dict) and all(isinstance(v, dict) for v in versions.values())
+        ):
+            raise ConfigError(
+                f"{file}: suite {table!r}: versions is {mask_value('versions', versions)!r}; "
+                "give the settings of each version, as "
+                f'versions = {{ "1.2" = {{ binaries = "DIR" }} }}{line_of(file, "versions", table)}'
+            )
+        for version, overrides in versions.items():
+            name = f"{table}-{version}" if version else table
+            if name in suites:
+                raise ConfigError(f"{file}: two suites are named {name!r}; rename one of them")
+            try:
+                suites[name] = table, overlay(canonical(shared), canonical(overrides))
+            except ConfigError as error:
+                raise ConfigError(
+                    f"{file}: suite {name!r}: {error}{line_of(file, error.setting, table)}"
+                ) from None
+    return suites
 
 
 def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None = None) -> Config:
@@ -202,7 +256,8 @@ def located(config: Config, beside: Path | None = None) -> Config:
     return with_absolute_paths(
         replace(
             config,
-            faults=tuple(kind for kind in config.faults if kind != "none"),
+            faults=tuple(kind for kind in split_lists(config.faults) if kind != "none"),
+            added_faults=split_lists(config.added_faults),
             date=dates.as_absolute(config.date),
         )
     )

@@ -42,9 +42,8 @@ from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.clusters.registry import check_settings
 from splitbrain.harness.config import Config, Resolved, paths
 from splitbrain.harness.config.choices import Fit
-from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.credentials.settings import with_secrets_of
-from splitbrain.harness.config.resolve import ACCEPT_KEYS, NIGHTLY_KEYS
+from splitbrain.harness.config.resolve import ACCEPT_KEYS, NIGHTLY_KEYS, SUITE_KEYS, expand_versions
 from splitbrain.harness.config.spellings import canonical
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.toml_files import line_of
@@ -236,7 +235,7 @@ def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
             if isinstance(suites, dict) and suites:
                 names_by_file[file] = list(suites)
                 # If the versions are invalid, the names of the tables remain.
-                names_by_file[file] += _all_names(file, _expand_versions(file, suites))
+                names_by_file[file] += _all_names(file, expand_versions(file, suites))
     return names_by_file
 
 
@@ -276,7 +275,7 @@ def read(
             f"{file}: artifacts is {parsed.artifacts!r}, which holds other files; give a separate folder, since "
             "old runs are removed there"
         )
-    suites = _expand_versions(file, parsed.suites)
+    suites = expand_versions(file, parsed.suites)
     if unknown := next((name for name in only if name not in parsed.suites and name not in suites), None):
         raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(suites)}")
     # `only` may name a suite, or the table that it comes from, which selects all versions.
@@ -313,37 +312,6 @@ def _with_shared_settings(file: Path) -> dict[str, Any]:
     shared = canonical({key: value for key, value in shared.items() if key not in ("seed", "store")})
     suites = msgspec.convert(table.get("suites", {file.stem: {}}), dict[str, dict[str, Any]])
     return table | {"suites": {name: configs.overlay(shared, canonical(own)) for name, own in suites.items()}}
-
-
-def _expand_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str, Mapping[str, Any]]]:
-    """Return each suite with the name of its table and its settings; a table with `versions` makes one for each.
-
-    >>> _expand_versions(Path(), {"pg": {"nodes": 1, "versions": {"13": {"image": "postgres:13"}}}})
-    {'pg-13': ('pg', {'nodes': 1, 'image': 'postgres:13'})}
-    """
-    suites: dict[str, tuple[str, Mapping[str, Any]]] = {}
-    for table, given in tables.items():
-        shared = dict(given) if isinstance(given, dict) else {}
-        versions = shared.pop("versions", {"": {}})  # by default one unnamed version that overrides nothing
-        if not (
-            versions and isinstance(versions, dict) and all(isinstance(v, dict) for v in versions.values())
-        ):
-            raise ConfigError(
-                f"{file}: suite {table!r}: versions is {mask_value('versions', versions)!r}; "
-                "give the settings of each version, as "
-                f'versions = {{ "1.2" = {{ binaries = "DIR" }} }}{line_of(file, "versions", table)}'
-            )
-        for version, overrides in versions.items():
-            name = f"{table}-{version}" if version else table
-            if name in suites:
-                raise ConfigError(f"{file}: two suites are named {name!r}; rename one of them")
-            try:
-                suites[name] = table, configs.overlay(canonical(shared), canonical(overrides))
-            except ConfigError as error:
-                raise ConfigError(
-                    f"{file}: suite {name!r}: {error}{line_of(file, error.setting, table)}"
-                ) from None
-    return suites
 
 
 def _former_names(file: Path, name: str, table: str, given: Mapping[str, Any]) -> tuple[str, ...]:
@@ -400,7 +368,7 @@ def _suite(
         raise ConfigError(f"{where}: nightly runs are stored in the artifacts folder; remove store")
     options = {**given, "store": str(paths.from_here(artifacts / "runs"))}
     former_names = _former_names(file, name, table, given)
-    for key in ("share", "renamed_from"):
+    for key in SUITE_KEYS:
         options.pop(key, None)
     if "seed" in options:
         raise ConfigError(

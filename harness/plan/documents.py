@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from splitbrain.checkers import HistoryError
@@ -45,14 +45,14 @@ def read_json(path: Path, what: str, bytes_max: int) -> bytes:
     return data
 
 
-def read_faults(path: Path) -> tuple[FaultEvent, ...]:
-    """Read a fault plan: a file that lists the faults to inject, with their times."""
+def read_faults(path: Path, nodes: Sequence[str] = ()) -> tuple[FaultEvent, ...]:
+    """Read a fault plan: a file that lists the faults to inject into these nodes, with their times."""
     try:
         data = read_json(path, "fault plan", FAULT_PLAN_BYTES_MAX)
     except OSError as error:
         raise ConfigError(f"fault plan {path}: {error.strerror}; give a readable file") from None
     try:
-        return decode(data)
+        return decode(data, nodes)
     except FaultError as error:
         raise bad_fault_plan(path, with_line(str(error).removeprefix("the fault plan "), data)) from None
 

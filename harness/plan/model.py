@@ -460,7 +460,7 @@ def with_faults(plan: Plan, file: Path) -> Plan:
     """
     config = msgspec.structs.replace(plan.config, faults=())
     plan = msgspec.structs.replace(
-        plan, config=config, faults=documents.read_faults(file), has_deadlines=False
+        plan, config=config, faults=documents.read_faults(file, plan.nodes), has_deadlines=False
     )
     try:
         check_plan(plan.faults, plan.nodes)

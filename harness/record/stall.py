@@ -67,11 +67,13 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
         return f"{self.kind}s stall"
 
     def summary(self) -> str:
-        """Describe it with its run, for the summary of runs that passed."""
+        """Describe it with its run, if it has a `seed`, for the summary of runs that passed."""
         bound = "" if self.bound_s is None else f" (limit {self.bound_s:g} s{self._allowance()})"
-        run = f"basic check {self.basic_check}" if self.basic_check else f"seed {self.seed}"
+        run = "" if self.seed is None else f", in seed {self.seed}"
+        if self.basic_check:
+            run = f", in basic check {self.basic_check}"
         cause = f"after: {self.fault}" if self.fault else "without a fault"
-        return f"{self.subject()} for {self.seconds:.1f} s{bound}, in {run}, {cause}"
+        return f"{self.subject()} for {self.seconds:.1f} s{bound}{run}, {cause}"
 
     def subject(self) -> str:
         """Say what was not served."""

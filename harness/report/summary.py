@@ -1,17 +1,22 @@
-"""The evidence that a command prints about a finished run: all of it, or for a failure what fits one screen."""
+"""What a command prints about a finished run: the evidence of a failure, and a few rows. `report.txt` has the rest."""
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted, meaning
 from splitbrain.harness.process.workflow_commands import disarmed
+from splitbrain.harness.record import files
+from splitbrain.harness.record.check_kinds import check_kind
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.verdict import report
+from splitbrain.harness.verdict import exercise, gaps, judge, reach, report
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.failures import evidence_of
-from splitbrain.harness.verdict.signature import Signature, by_relevance
+from splitbrain.harness.verdict.signature import Signature, by_relevance, describe
 
 CHECK_LINES_MAX = 7  # shown of a check that names no operation, so that its own lines are the only evidence
 REMARKS_MAX = 3  # lines about other checks
@@ -21,50 +26,60 @@ MORE_NOTES = " (more in report.txt)"
 
 
 def evidence(execution: Execution, *, is_verbose: bool, signature: str = "") -> list[str]:
-    """Return the lines that precede the verdict. Of several failures, they show the one with this signature."""
-    if (failure := execution.results.failure) is None or is_verbose:
-        return full(execution, is_verbose=is_verbose)
+    """Return why a run has not passed. Of several failures, show the one with this signature."""
+    failure = execution.results.failure
+    if is_verbose:
+        return full(execution)
+    if failure is None:
+        return [line for check in by_relevance(execution.checks) for line in _lines(check)]
     if signature:
         failure = next(filter(Signature.parse(signature).names, execution.results.failures or ()), failure)
     return short(execution, failure)
 
 
-def full(execution: Execution, *, is_verbose: bool = True) -> list[str]:
+def full(execution: Execution) -> list[str]:
     """Return the lines of all checks, the invalid ones first, and what the run covered."""
     results = execution.results
     checks = sorted(execution.checks, key=lambda check: check.valid != "invalid")
     return [
         *(line for check in checks for line in report.lines_in_run(check, results.verdict)),
-        *report.confirmed_fault_lines(results),
-        *report.coverage(results, execution.checks, is_brief=not is_verbose),
+        *report.coverage(results, execution.checks),
     ]
 
 
 def short(execution: Execution, failure: Failure) -> list[str]:
-    """Return what is wrong, the events from cause to symptom, and the first line of a few other checks."""
+    """Return what is wrong, the events from cause to symptom, and the other bugs of the run."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
-    lines = _lines(deciding)
-    if any(other.anomaly == failure.anomaly for other in deciding.other_failures):
-        lines = list(evidence_of(failure))  # those of the check prove only its first failure
-    # If operations prove the failure, the table shows them, so the verdict and the reason suffice here.
-    head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else first_and_last(lines)
-    facts = execution.results.facts
-    repeatability = [
-        *report.exactness(facts)[:EXACTNESS_LINES_MAX],
-        *filter(None, [facts.date_advice]),
-    ]
-    remarks = _remarks(execution, deciding)[:REMARKS_MAX]
+    if not failure.operations:
+        head = first_and_last(_lines(deciding))
+    elif deciding.brief and failure == deciding.failure:
+        head = [deciding.brief[0], f"  {failure.reason}"]
+        if definition := meaning(failure.check, failure.anomaly):
+            head.insert(1, f"  {failure.anomaly}: {definition}")
+    else:
+        head = [describe(f"{failure.check}: {failure.anomaly} ()"), f"  {failure.reason}"]
     # The same rows as in the report, the page and `story.txt`.
     table = excerpt.read(execution.run_dir, failure)
+    bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
+    remarks = [f"also: {line}" for check in bugs for line in (check.brief or _lines(check))[:1]]
+    remarks += [f"note: {hint}" for hint in deciding.hints[:1]]  # at a mistake in the test
+    for check in execution.checks:
+        if check.valid == "valid" and check.lines and check_kind(check.name).notes_causes:
+            more = MORE_NOTES if len(check.lines) > 1 else ""
+            remarks.append(truncate(f"note: {check.lines[0]}", LINE_CHARS - len(more)) + more)
     return [
         disarmed(truncate(one_line(part), LINE_CHARS))
-        for part in (*head, *([] if table.is_trivial else table.lines()), *remarks, *repeatability)
+        for part in (*head, *([] if table.is_trivial else table.lines()), *remarks[:REMARKS_MAX])
     ]
 
 
 def _lines(check: Check) -> list[str]:
-    """Return the lines of a check as the screen shows them: one message, such as a traceback, may take several."""
-    return [line for message in report.check_lines(check, has_timeline=True) for line in message.split("\n")]
+    """Return the lines of a check that has not passed: one message, such as a traceback, may take several."""
+    messages = report.check_lines(check, has_timeline=True)
+    messages[:1] = [
+        first.removeprefix(f"{check.valid}: ") for first in messages[:1]
+    ]  # the last line has that
+    return [line for message in messages for line in message.split("\n")]
 
 
 def first_and_last(lines: list[str]) -> list[str]:
@@ -73,21 +88,53 @@ def first_and_last(lines: list[str]) -> list[str]:
     return lines if len(lines) <= CHECK_LINES_MAX else [*lines[:half], "  ...", *lines[-half:]]
 
 
-def _remarks(execution: Execution, deciding: Check) -> list[str]:
-    """Return the other bugs of the run, then hints at a mistake in the test, then the notes of checks that passed."""
-    bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
-    # A checker of the history that passed only says so, which is no note.
-    notes = [check for check in execution.checks if check.valid == "valid" and not check.has_headline]
-    return [
-        *(f"also {line}" for check in bugs for line in _lines(check)[:1]),
-        *(f"note: {hint}" for hint in deciding.hints[:1]),
-        *(_first_note(check) for check in notes if check.lines),
-    ]
+def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
+    """Return the facts about a run, and unless it has a failure, all that weakens it."""
+    results, facts = execution.results, execution.results.facts
+    counts = [*report.fault_rows(results, len(execution.plan.faults)), Row("ops", _operations(execution))]
+    if is_verbose:  # the evidence has all else
+        return counts
+    repeatability = report.exactness(facts)[:EXACTNESS_LINES_MAX]
+    if facts.date_advice and results.verdict != "valid":
+        repeatability.append(facts.date_advice)
+    if results.failure is not None or results.verdict == "invalid":
+        return [*report.server_lines(facts), *repeatability]
+
+    lines = [*report.server_lines(facts), *counts]
+    notes: list[str] = []
+    for check in execution.checks:
+        if check.valid == "valid" and check.brief:
+            lines.append(Row("checked", check.brief[0]))
+            notes += check.brief[1:]
+        elif check.valid == "valid":
+            notes += report.check_lines(check)
+    if results.verdict == "valid":
+        lines += _coverage(execution)
+    lines += [*notes, *report.node_clock_lines(facts), *repeatability]
+    return sorted(lines, key=lambda line: not isinstance(line, Row))
 
 
-def _first_note(check: Check) -> str:
-    """Return the first line of a check that passed. Say if it has more: another may matter more to this failure."""
-    first, *others = _lines(check)
-    if not others:
-        return first
-    return truncate(first, LINE_CHARS - len(MORE_NOTES)) + MORE_NOTES
+def _operations(execution: Execution) -> str:
+    results = execution.results
+    outcomes = [f"{results.ok} ok"]
+    if execution.mismatches:
+        outcomes.append(counted(execution.mismatches, "cas mismatch", "cas mismatches"))
+    if refused := results.fail - execution.mismatches:
+        outcomes.append(f"{refused} refused")
+    if results.info:
+        outcomes.append(f"{results.info} with unknown outcome")
+    return f"{results.ops}: {', '.join(outcomes)}" if len(outcomes) > 1 else f"{results.ops}, all ok"
+
+
+def _coverage(execution: Execution) -> list[Line]:
+    figures = exercise.of_checks(execution.checks)
+    if figures is None:
+        return []
+    outage, stall = figures.longest_outage, figures.longest_stall
+    without_seeds = replace(
+        figures,
+        longest_outage=outage and replace(outage, seed=None),
+        longest_stall=stall and replace(stall, seed=None),
+    )
+    listed = gaps.gaps_of(figures, is_campaign=False) if figures.profile else []
+    return [*judge.pass_lines(without_seeds), *reach.untested_lines(listed, files.REPORT)]

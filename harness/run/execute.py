@@ -62,7 +62,10 @@ LONG_HISTORY_EVENTS = 50_000  # from this length on, the user is told that the f
 
 @dataclass(frozen=True, slots=True)
 class Execution:
-    """A finished run, with its sealed directory. The report opens with the `timeline` of its failure."""
+    """A finished run, with its sealed directory. The report opens with the `timeline` of its failure.
+
+    `mismatches` counts the operations that ended as `fail` because their condition did not hold, as a `cas` may.
+    """
 
     run_dir: Path
     results: Results
@@ -70,6 +73,7 @@ class Execution:
     report: str
     plan: Plan
     timeline: Sequence[str] = ()
+    mismatches: int = 0
 
     @property
     def result(self) -> dict[str, Any]:
@@ -275,7 +279,8 @@ def seal(
     for check in checks:
         if check.is_disagreement:
             raise DisagreementError(check.details["cause"], str(run_dir))
-    return Execution(run_dir, result, checks, text, plan)
+    mismatches = sum(op.type == "fail" and op.error == "mismatch" for op in recorder.ops)
+    return Execution(run_dir, result, checks, text, plan, mismatches=mismatches)
 
 
 def online_check(plan: Plan) -> Online | None:

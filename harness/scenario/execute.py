@@ -19,7 +19,7 @@ import inspect
 import sys
 import traceback
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -141,7 +141,8 @@ class ScenarioResult(Judged):
 
 def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
-    arg: str | None = None, events: FaultPlan | None = None, watcher: ScenarioObserver | None = None,
+    arg: str | None = None, events: FaultPlan | Callable[[Sequence[str]], FaultPlan] | None = None,
+    watcher: ScenarioObserver | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True, require_each: bool = False,
     crash_model: str = "strict", reseed: Reseed | None = None, strict: bool = False, fields: Sequence[str] = (),
 ) -> ScenarioResult:  # fmt: skip
@@ -153,7 +154,7 @@ def run(  # noqa: PLR0913 - a released signature
         kinds: the kinds of fault, as in `splitbrain sim run --fault`.
         limit_s: the period during which faults are injected; by default it is fitted to the duration of the test.
         arg: the value of `Sim.arg`.
-        events: faults to inject instead of random ones.
+        events: faults to inject instead of random ones, or a function that returns them for the scenario's nodes.
         watcher: an observer that records the run and captures its output.
         lateness: a schedule that chooses the events to delay.
         require_effect: whether the verdict is unknown if `kinds` is given and no fault had an effect.
@@ -173,7 +174,7 @@ def run(  # noqa: PLR0913 - a released signature
 
     def choose_faults(world: World) -> FaultPlan:
         if events is not None:
-            return events
+            return events(tuple(world.nodes)) if callable(events) else events
         return (
             draw_faults(world, kinds, limit_s or LIMIT_S)
             if length_s is None

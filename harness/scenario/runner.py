@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from splitbrain.checkers.verdict.words import counted
@@ -55,10 +56,11 @@ class ScenarioRunner:
         settings = self.settings
         if delays is None and settings.late:
             delays = DelaySchedule(settings.late)
+        faults: FaultPlan | Callable[[Sequence[str]], FaultPlan] | None = events
         if events is None and settings.fault_plan is not None:
             from splitbrain.harness.plan.documents import read_faults  # noqa: PLC0415 - slow to load
 
-            events = read_faults(Path(settings.fault_plan))
+            faults = partial(read_faults, Path(settings.fault_plan))
         # Lets consecutive runs of one scenario reuse their snapshot of global state.
         expect_scenario(self.function)
         result = run(
@@ -67,7 +69,7 @@ class ScenarioRunner:
             kinds=self.config.faults,
             limit_s=settings.time_limit_s,
             arg=resolve("arg", settings.arg),  # it may be a reference to a secret
-            events=events,
+            events=faults,
             watcher=watcher,
             lateness=delays,
             reseed=reseed,

@@ -355,9 +355,9 @@ def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurem
     def measure() -> Measurement:
         measuring = f"measuring how long {system.name} takes to"
         if config.failover_s is None:
-            log(f"{measuring} fail over and to restart; the settings failover_s and restart_s skip this")
+            log(f"{measuring} fail over and to restart; --failover and --restart skip this")
         elif config.restart_s is None and scope.restarted:
-            log(f"{measuring} restart; the setting restart_s skips this")
+            log(f"{measuring} restart; --restart skips this")
         return calibration.measure(
             plan, resolve(plan.config), adapter, log, present, rate_hz, scope=scope, is_optional=is_optional
         )

@@ -352,9 +352,10 @@ class ExternalDriver(Driver):
         lacking = [method for method in wanted if not has_operation(self.system, method)]
         if not lacking:
             return ""
+        remedy = f"; give --workload {next(iter(self.contracts))}" if self.contracts else ""
         return (
             f"the system {self.name} does not support the workload {workload}: it has no "
-            f"{' and no '.join(lacking)}; it supports {', '.join(self.contracts) or 'none'}"
+            f"{' and no '.join(lacking)}; it supports {', '.join(self.contracts) or 'none'}{remedy}"
         )
 
     def commands(self, nodes: Sequence[str]) -> list[str]:

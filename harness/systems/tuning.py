@@ -17,6 +17,7 @@ from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.config.credentials.references import resolve
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.systems.base import Driver
@@ -29,6 +30,9 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
     """Return the driver with these options; raise `ConfigError` for an unknown option or a bad value."""
     if not options:
         return system
+    for key in options:
+        if key in SETTINGS and key not in system.tunables:
+            raise ConfigError(f"the system {system.name} has no option {key!r}; give {SETTINGS[key].flag}")
     if not system.tunables:
         raise ConfigError(f"the system {system.name} has no options; remove --system-option")
     names = {key: key.partition(ON_NODE)[0] for key in options}

@@ -36,6 +36,7 @@ class Check(Judged):
         code: why the check is unknown (`checkers.verdict.unknown`); else empty. By default it is the code of the first
             finding, or of the verdict in `details`.
         other_failures: for a check of the history, a failure for each name in ``details["other_anomalies"]``.
+        brief: for a check of the history, its lines on the screen: `Verdict.brief` of a pass, or `Verdict.summary`.
         unexamined: for a check that shows a bug, the unknown check that remains if the bug is accepted.
     """
 
@@ -50,6 +51,7 @@ class Check(Judged):
     code: str = ""
     other_failures: tuple[Failure, ...] = ()
     unexamined: Check | None = None
+    brief: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))

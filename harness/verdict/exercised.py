@@ -17,6 +17,7 @@ import msgspec
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import Valid
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.availability import Availability, availability_of
 from splitbrain.harness.verdict.checks import Check
@@ -57,7 +58,7 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     yield Check(CHECK, valid, lines, msgspec.to_builtins(figures), code="no-failover")
 
 
-def pass_lines(figures: exercise.Exercise) -> Iterator[str]:
+def pass_lines(figures: exercise.Exercise) -> Iterator[Line]:
     """For the summary of a pass, name any guess, and say how many writes waited for a majority, if that is known."""
     if figures.guess:
         yield f"note: {figures.guess}"
@@ -68,4 +69,4 @@ def pass_lines(figures: exercise.Exercise) -> Iterator[str]:
     # It is harmless if nothing went wrong in it.
     if proofs := sum(figures.harmless_proofs.values()):
         line += f"; faults right after early responses did no harm in {counted(proofs, 'further run')}"
-    yield line
+    yield Row("quorum", line, title="")

@@ -9,7 +9,7 @@ Each has an *obstacle*, which says why it was not tested. For example:
     equal replicas   the adapter lacks the method `digests`
     deletes          the adapter lacks the method `delete`
 
-`lines` lists all three. `commands.next_steps` makes two steps of them: run more seeds, and add both methods.
+`lines` lists all three, each with its remedy.
 
 The seeds of a sweep have different patterns of faults, such as "leader-changes". Each pattern is a *kind of run*.
 
@@ -50,7 +50,7 @@ class Gap(NamedTuple):
     """Something that was not tested.
 
     Attributes:
-        title: its name in a next step, such as "pauses".
+        title: its name in a short list, such as "pauses".
         description: its sentence in the whole list, such as "no node was paused".
         key: its key in `SUBJECTS` and `Exercise.obstacles`; "" if it is not one of those.
     """
@@ -59,6 +59,11 @@ class Gap(NamedTuple):
     description: str
     obstacle: Obstacle
     key: str = ""
+
+    @property
+    def is_closable(self) -> bool:
+        """Whether the user can do anything about it; otherwise the system's design rules it out."""
+        return self.obstacle.cause is not Cause.ADAPTER or bool(self.obstacle.instruction)
 
 
 def gaps_of(exercise: Exercise, *, is_campaign: bool) -> list[Gap]:
@@ -194,8 +199,8 @@ def lines(gaps: Sequence[Gap], *, is_campaign: bool) -> list[str]:
     lines_by_label: dict[str, list[str]] = {}
     for gap in gaps:
         cause = gap.obstacle.cause
-        if cause is Cause.ADAPTER and not gap.obstacle.instruction:
-            label = "not for this system"  # the system's design rules it out, so the user can do nothing
+        if not gap.is_closable:
+            label = "not for this system"
         elif cause is Cause.SEEDS and not is_campaign:
             label = "needs a sweep"
         else:

@@ -82,6 +82,11 @@ def details(verdict: Verdict) -> dict[str, Any]:
     return verdict.to_json() | drawn | ({"anomaly": named[0]} if named else {})
 
 
+def brief(verdict: Verdict) -> tuple[str, ...]:
+    """Return the value of `Check.brief`."""
+    return tuple(verdict.brief()) if verdict.valid == "valid" else (verdict.summary(),)
+
+
 def judge_run(
     ops: Sequence[Op],
     target: Model | CheckerCall,
@@ -156,7 +161,12 @@ def check_model(
     if verdict.valid != "invalid":
         unchecked = tuple(part.note() for part in verdict.unchecked if verdict.valid == "valid")
         return Check(
-            "linearizable", verdict.valid, tuple(verdict.lines()), details(verdict), unchecked=unchecked
+            "linearizable",
+            verdict.valid,
+            tuple(verdict.lines()),
+            details(verdict),
+            unchecked=unchecked,
+            brief=brief(verdict),
         )
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - slow to load
 
@@ -177,6 +187,7 @@ def check_model(
             details(verdict),
             failure=failure,
             unexamined=rest,
+            brief=brief(verdict),
         )
     verdict, by_name = _proved_failures(found, verdict, ops, model, confirm)
     # Up to release 0.6.0, a final read before the time limit gave "stale read", which saved failures must still match.
@@ -195,6 +206,7 @@ def check_model(
         hints=cause_hints,
         other_failures=tuple(others),
         unexamined=rest,
+        brief=brief(with_names(verdict, anomalies)),
         symptoms=tuple(failure_at(anomaly, ops, model) for anomaly in anomalies),
     )
 

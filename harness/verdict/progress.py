@@ -34,6 +34,7 @@ from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import LIVENESS, STALL, Failure
 from splitbrain.harness.record.node_events import leaderships
 from splitbrain.harness.record.stall import Outage, Stall
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.verdict.availability import last_successful_update
 from splitbrain.harness.verdict.checks import Check, Finding, anomaly_details
 from splitbrain.harness.verdict.design import design_of
@@ -308,17 +309,15 @@ def _is_part_of(stall: Stall, outage: Outage) -> bool:
     return is_same_run and _overlap(stall, outage)
 
 
-def pass_lines(figures: Exercise) -> Iterator[str]:
+def pass_lines(figures: Exercise) -> Iterator[Line]:
     """Yield the lines for the summary of a pass: the longest outage, and notes on near misses."""
     outage, stall = figures.longest_outage, figures.longest_stall
     is_known = figures.searched_s >= figures.load_s  # or else the search crashed, or an earlier release ran
     if outage is None:
-        yield (
-            f"longest outage: none of {OUTAGE_S_MIN:g} s or more" if is_known else "longest outage: not known"
-        )
+        parts: tuple[str, ...] = (f"none of {OUTAGE_S_MIN:g} s or more" if is_known else "not known",)
     else:
         parts = (outage.summary(), outage.no_bound, "" if is_known else "that of some runs is not known")
-        yield f"longest outage: {'; '.join(filter(None, parts))}"
+    yield Row("outage", "; ".join(filter(None, parts)), title="longest outage")
     if stall is not None and _is_near_miss(stall) and not (outage and _is_part_of(stall, outage)):
         no_limit = "" if stall.bound_s else "; no limit applied"
         yield f"note: healthy nodes stalled too: {stall.summary()}{no_limit}"

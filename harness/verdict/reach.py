@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.verdict import gaps
 from splitbrain.harness.verdict.exercise import Exercise
 
+GAPS_NAMED = 3
 _CHANGES = {
     Situation.MEMBER_REMOVED: "removed member",
     Situation.MEMBER_ADDED: "added member",
@@ -80,7 +82,7 @@ def _reached(figures: Exercise) -> Iterator[str]:
         yield f"runs by workload: {', '.join(drawn)}"
 
 
-def tested_lines(figures: Exercise) -> list[str]:
+def tested_lines(figures: Exercise) -> list[Line]:
     """Return one line with the main events and the operations that succeeded; none in the simulator."""
     if not figures.successes:
         return []
@@ -89,7 +91,19 @@ def tested_lines(figures: Exercise) -> list[str]:
     operations = "successful operations: " + ", ".join(
         f"{f} {n}" for f, n in sorted(figures.successes.items())
     )
-    return [f"tested: {', '.join(events)}; {operations}" if events else operations]
+    if not events:
+        return [Row("tested", operations, title="")]
+    return [Row("tested", f"{', '.join(events)}; {operations}")]
+
+
+def untested_lines(listed: Sequence[gaps.Gap], where: str) -> list[Line]:
+    """Return a row that names the most valuable gaps that the user can close. `where` has the whole list."""
+    closable = [gap.title for gap in listed if gap.is_closable]
+    if not closable:
+        return []
+    rest = len(closable) - GAPS_NAMED
+    more = f" and {rest} more" if rest > 0 else ""
+    return [Row("untested", f"{', '.join(closable[:GAPS_NAMED])}{more}; see {where}")]
 
 
 def _changes(figures: Exercise) -> list[str]:

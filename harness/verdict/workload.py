@@ -22,7 +22,7 @@ from splitbrain.harness.plan.components import Components
 from splitbrain.harness.verdict.checks import Check, merged, unexamined
 from splitbrain.harness.verdict.final_state import LoadEnd, load_end_of, verdicts_by_anomaly
 from splitbrain.harness.verdict.guard import IS_MALFUNCTION, crashed, guarded
-from splitbrain.harness.verdict.linearizable import check_model, checker_failure, details, judge_run
+from splitbrain.harness.verdict.linearizable import brief, check_model, checker_failure, details, judge_run
 from splitbrain.harness.verdict.proofs import find_proof
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def check_workload(
             check = check_with(ops, call, confirm=confirm, fields=config.fields)
             # Nobody asked for this check, so drop its text if it passed, or if an earlier check has found a violation.
             if check.valid == "valid" or merged(checks) == "invalid":
-                check = replace(check, lines=())
+                check = replace(check, lines=(), brief=())
             checks.append(check)
     return tuple(checks)
 
@@ -124,6 +124,10 @@ def check_with(
         verdict, _ = judge_run(ops, call, confirm=confirm, strict=strict, fields=fields)
         if is_own(call.name):  # the user's own checker
             check = check_of_verdict(ops, call.name, _completed_user_verdict(ops, call, verdict))
+            if verdict.valid == "valid":  # only its author knows which of its notes matter
+                check = replace(
+                    check, brief=(*check.brief, *(f"note: {mask(note)}" for note in verdict.notes))
+                )
             if is_malfunction(verdict):
                 return replace(check, details=check.details | {IS_MALFUNCTION: True})
             return check
@@ -173,4 +177,6 @@ def check_of_verdict(ops: Sequence[Op], name: str, verdict: Verdict) -> Check:
     failure = None
     if verdict.valid == "invalid" and ops:
         failure = checker_failure(ops, name, verdict)
-    return Check(name, verdict.valid, tuple(verdict.lines()), details(verdict), failure=failure)
+    return Check(
+        name, verdict.valid, tuple(verdict.lines()), details(verdict), failure=failure, brief=brief(verdict)
+    )

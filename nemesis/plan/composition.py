@@ -2,6 +2,7 @@
 
     kill                 one kind
     kill:worker          one kind, aimed at a role (`nemesis.plan.targeting`)
+    latency:200ms        one kind, with a fixed amount (`nemesis.plan.amounts`)
     any(kill,partition)  concurrently, each on its own schedule; a plain list of kinds means the same
     mix(kill,partition)  one at a time, in turns
     phases(kill,any())   each in its own part of the run, of equal length; `any()` is a part without faults
@@ -29,7 +30,7 @@ from splitbrain.nemesis.plan.kinds import FaultKind, kind
 
 Operator = Literal["any", "mix", "phases"]
 DEPTH_MAX = 8  # the deepest nesting of operators
-_TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*(?::[\w.+/-]*)?|[(),])\s*")
+_TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*(?::[\w.+/%:-]*)?|[(),])\s*")
 _REMEDY = "write a kind of fault, or combine kinds with any(...), mix(...) or phases(...)"
 
 
@@ -55,6 +56,27 @@ def parse(text: str, kinds: Mapping[str, FaultKind] | None = None) -> Compositio
         FaultError: the syntax is wrong, or a kind is unknown.
     """
     return _parse(text, lambda name: kind(name, kinds).name)
+
+
+def split_lists(texts: Iterable[str]) -> tuple[str, ...]:
+    """Split each text at the commas outside of parentheses.
+
+    >>> split_lists(["partition, mix(kill,pause)", "loss"])
+    ('partition', 'mix(kill,pause)', 'loss')
+    """
+    entries = []
+    for text in texts:
+        depth, start = 0, 0
+        for position, character in enumerate(text):
+            depth += (character == "(") - (character == ")")
+            if character == "," and depth == 0:
+                entries.append(text[start:position].strip())
+                start = position + 1
+        if last := text[start:].strip():
+            entries.append(last)
+        elif not start:
+            entries.append(text)  # for the parser to reject
+    return tuple(entries)
 
 
 def names_in(texts: Iterable[str]) -> tuple[str, ...]:

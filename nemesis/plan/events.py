@@ -32,6 +32,7 @@ from splitbrain.nemesis.plan.faults import (
     FaultError,
     Hearing,
     Hold,
+    Partition,
     Topology,
     name_of,
 )
@@ -144,21 +145,43 @@ def encode(events: Plan) -> str:
     return msgspec.json.format(msgspec.json.encode(events), indent=2).decode()
 
 
-def decode(text: str | bytes) -> Plan:
+def decode(text: str | bytes, nodes: Sequence[str] = ()) -> Plan:
     """Parse a plan from JSON, or raise `FaultError` with a one-line message.
 
+    An event needs no id. Given the `nodes` of the cluster, neither does it need what its other fields imply:
+
+    >>> (event,) = decode('[{"start_ms": 0, "stop_ms": 9, "fault": {"fault": "kill", "aim": "all"}}]', ["n1", "n2"])
+    >>> event.id, event.fault.nodes
+    ('event-1', ('n1', 'n2'))
     >>> decode('[{"id": "a", "start_ms": 0, "stop_ms": 9, "fault": {"fault": "meteor"}}]')
     Traceback (most recent call last):
     splitbrain.nemesis.plan.fault_base.FaultError: ... Invalid value 'meteor' - at ...; known faults: partition, ...
     """
     try:
-        events = msgspec.json.decode(text, type=Plan, strict=False)  # 200.0 is a whole number
+        document = msgspec.json.decode(text)
+        for number, event in enumerate(document if isinstance(document, list) else (), 1):
+            if isinstance(event, dict):
+                event.setdefault("id", f"event-{number}")
+                _complete(event.get("fault"), nodes)
+        events = msgspec.convert(document, Plan, strict=False)  # 200.0 is a whole number
     except msgspec.DecodeError as error:  # a validation error is one as well
         raise FaultError(
             f"the fault plan cannot be read: {error}{allowed_values_hint(str(error))}"
         ) from error
     _check_ids(events)
     return events
+
+
+def _complete(fault: object, nodes: Sequence[str]) -> None:
+    """Add the `aim` or the `nodes` of a fault in JSON, if the other implies it."""
+    if not isinstance(fault, dict):
+        return
+    if "nodes" in fault and fault.get("fault") != name_of(Partition):
+        fault.setdefault("aim", "named")
+    elif nodes and fault.get("aim") == "all":
+        fault["nodes"] = nodes
+    elif nodes and fault.get("aim", fault.get("topology")) in ("leader", "primaries", "trigger"):
+        fault.setdefault("nodes", nodes[:1])  # hit only if no such node is known
 
 
 # The allowed values of each enum field, keyed by the end of the JSON path in msgspec's error message.

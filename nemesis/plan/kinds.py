@@ -31,6 +31,7 @@ from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
 from splitbrain.nemesis.plan import (
+    amounts,
     backgrounds,
     basic_faults,
     contention,
@@ -205,6 +206,7 @@ class FaultKind:
         scales_with_restarts: whether `draw_steps` gets the restart time in place of the failover time.
         has_absent_node: whether `draw_steps` keeps the first of its nodes away. Other scripts then do without it.
         degrades_links: whether its faults make links slow or unreliable, and can be aimed at any link.
+        amount_unit: what an amount after its name measures (`nemesis.plan.amounts`).
         is_mild: whether a system keeps serving under it, and so needs no time to recover.
         kills: "all" if it kills all nodes at once by definition, and "some" if a run with only this kind never does.
     """
@@ -232,6 +234,7 @@ class FaultKind:
     scales_with_restarts: bool = False
     has_absent_node: bool = False
     degrades_links: bool = False
+    amount_unit: amounts.Unit = ""
     is_mild: bool = False
     kills: Literal["any", "some", "all"] = "any"
 
@@ -273,8 +276,10 @@ def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
     kinds = kinds or KINDS
     if name in kinds:
         return kinds[name]
-    if ":" in name:  # a kind for one role, such as `kill:worker`
-        return replace(kind(name.partition(":")[0], kinds), name=name)
+    if ":" in name:  # a kind with a target or an amount, such as `kill:worker`
+        base = kind(name.partition(":")[0], kinds)
+        amounts.fields_of(name, base.amount_unit)  # rejects an amount that does not fit
+        return replace(base, name=name)
     # The family of `clock-skew` is `clock`. If that is a kind, suggest it, unless another name matches very closely.
     family = name.partition("-")[0]
     similar = difflib.get_close_matches(name, kinds, n=1, cutoff=0.85 if family in kinds else 0.6)
@@ -291,8 +296,10 @@ def default_kinds(nodes: Nodes) -> tuple[str, ...]:
     return tuple(name for name in DEFAULT_MIX if FAULTS[name].nodes_min <= len(nodes))
 
 
-def _link_kind(name: str, summary: str, draw: DrawFaults, *, is_mild: bool = False) -> FaultKind:
-    return FaultKind(name, summary, draw, nodes_min=2, degrades_links=True, is_mild=is_mild)
+def _link_kind(
+    name: str, summary: str, draw: DrawFaults, unit: amounts.Unit = "", *, is_mild: bool = False
+) -> FaultKind:
+    return FaultKind(name, summary, draw, nodes_min=2, degrades_links=True, amount_unit=unit, is_mild=is_mild)
 
 
 def _partition_kind(name: str, summary: str, topology: Topology, nodes_min: int) -> FaultKind:
@@ -353,7 +360,9 @@ _GENERAL: tuple[FaultKind, ...] = (
         storm=Storm(cut_leader, LEADER_CHASE),
         nodes_min=2,
     ),
-    _link_kind("latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, is_mild=True),
+    _link_kind(
+        "latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, "ms", is_mild=True
+    ),
     FaultKind(
         "kill",
         (
@@ -371,10 +380,10 @@ _GENERAL: tuple[FaultKind, ...] = (
         draw_pauses(PAUSE_AIMS),
         category="process",
     ),
-    _link_kind("loss", "5 to 40 % of messages are lost", draw_losses),
-    _link_kind("duplicate", "10 to 50 % of messages arrive twice", draw_duplicates, is_mild=True),
-    _link_kind("reorder", "10 to 50 % of messages are reordered", draw_reorderings, is_mild=True),
-    _link_kind("corrupt", "1 to 20 % of messages arrive damaged", draw_corruptions),
+    _link_kind("loss", "5 to 40 % of messages are lost", draw_losses, "%"),
+    _link_kind("duplicate", "10 to 50 % of messages arrive twice", draw_duplicates, "%", is_mild=True),
+    _link_kind("reorder", "10 to 50 % of messages are reordered", draw_reorderings, "%", is_mild=True),
+    _link_kind("corrupt", "1 to 20 % of messages arrive damaged", draw_corruptions, "%"),
     _link_kind("rate", "link bandwidth is limited to between 32 and 4000 kbit/s", draw_rates),
     FaultKind(
         "clock",
@@ -445,7 +454,7 @@ _LINKS: tuple[FaultKind, ...] = (
         draw_jitters,
         is_mild=True,
     ),
-    _link_kind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_loss_bursts),
+    _link_kind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_loss_bursts, "%"),
     FaultKind(
         "delay-then-cut",
         "the leader's messages are delayed by 10 to 250 ms; meanwhile a partition (usually one-way) "
@@ -471,7 +480,7 @@ _LINKS: tuple[FaultKind, ...] = (
         is_lasting=True,
         is_mild=True,
     ),
-    _link_kind("reset", "0.5 to 50 % of messages cause a connection reset", draw_resets),
+    _link_kind("reset", "0.5 to 50 % of messages cause a connection reset", draw_resets, "%"),
 )
 
 _PROCESSES: tuple[FaultKind, ...] = (
@@ -835,6 +844,8 @@ _BACKGROUND_KINDS = (
     ),
 )  # fmt: skip
 BASIC_NAMES = frozenset(fault_kind.name for fault_kind in _BASIC_KINDS)
+#: The kinds that a sweep chooses itself. Lists for users show them apart from the families.
+SCRIPTS = _registry((*_BASIC_KINDS, *_BACKGROUND_KINDS))
 KINDS: Mapping[str, FaultKind] = {
     **FAULTS,
     **UPGRADES,
@@ -847,10 +858,9 @@ KINDS: Mapping[str, FaultKind] = {
             _POWER_LOSS_FAILPOINT,
             _DISK_ERROR_FAILPOINT,
             *_SERVER_KINDS,
-            *_BASIC_KINDS,
-            *_BACKGROUND_KINDS,
         )
     ),
+    **SCRIPTS,
 }
 #: The catalogue for nodes that report no elections.
 WITHOUT_SCRIPTS = _registry(replace(fault_kind, draw_steps=None) for fault_kind in KINDS.values())

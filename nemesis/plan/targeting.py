@@ -26,7 +26,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.nemesis.draws import chance, deck, pick
-from splitbrain.nemesis.plan import grudges
+from splitbrain.nemesis.plan import amounts, grudges
 from splitbrain.nemesis.plan.faults import Degrading, Fault, FaultError, Hearing, Partition, wants_leader
 from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
 from splitbrain.nemesis.plan.variants import DrawFaults, Nodes
@@ -96,11 +96,24 @@ class Layout:
 
 
 def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> FaultKind:
-    """Return a copy of the kind that hits only the selected nodes that are not spared, or raise `FaultError`.
+    """Return a copy of the kind that has the target and the amount in its name, or raise `FaultError`.
 
     `has_failover` means that the system is known to replace a failed leader, so that aiming at the leader is useful.
     """
-    has_selector = kind.name != kind.base_name  # "kill:worker" has the base name "kill"
+    kind = _restricted(kind, layout, has_failover=has_failover)
+    fields = amounts.fields_of(kind.name, kind.amount_unit)
+    if not fields:
+        return kind
+
+    def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
+        return (replace(fault, **fields) for fault in kind.draw(nodes, random))
+
+    return dataclasses.replace(kind, draw=draw)
+
+
+def _restricted(kind: FaultKind, layout: Layout, *, has_failover: bool) -> FaultKind:
+    """Return a copy of the kind that hits only the selected nodes that are not spared."""
+    has_selector = amounts.split(kind.name)[0] != kind.base_name  # "kill:worker" has the base name "kill"
     if not (has_selector or layout.spared or layout.is_application):
         return kind
     targets, peers = _targets_and_peers(kind, layout)
@@ -157,7 +170,7 @@ def without_nodes(fault: Fault, nodes: Collection[str]) -> Fault | None:
 
 def _targets_and_peers(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the nodes that a kind may hit, and the other ends of its links if it names them."""
-    _, has_selector, selector = kind.name.partition(":")
+    _, has_selector, selector = amounts.split(kind.name)[0].partition(":")
     target_names, is_link, peer_names = selector.partition("/")
     if target_names == CLIENTS and is_link:  # "clients/api" means "api/clients"
         target_names, peer_names = peer_names, target_names
@@ -167,7 +180,9 @@ def _targets_and_peers(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...]
         if is_link:
             peers = (CLIENTS,) if peer_names == CLIENTS else layout.select(peer_names)
     except FaultError as error:
-        raise FaultError(f"fault {kind.name!r}: {error}") from None
+        example = amounts.EXAMPLES.get(kind.amount_unit)
+        other_remedy = f", or an amount with its unit, as in {kind.base_name}:{example}" if example else ""
+        raise FaultError(f"fault {kind.name!r}: {error}{other_remedy}") from None
     spared = layout.spared_nodes()
     targets = tuple(node for node in chosen if node not in spared)
     if not targets:

@@ -38,6 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "more",
         type=Path,
         nargs="*",
+        default=[],
         metavar="PATH",
         help="further histories or directories, each checked separately unless --join is given",
     )

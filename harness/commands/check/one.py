@@ -6,6 +6,7 @@ import argparse
 import itertools
 import json
 import os
+import re
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -342,13 +343,27 @@ def json_value(text: str | None) -> Any:
 
 def tell(checked: Checked, *, to_stderr: bool) -> None:
     """Print the verdict and its notes as text."""
-    stream = sys.stderr if to_stderr else sys.stdout
-    lines = checked.verdict.lines()
+    verdict = checked.verdict
+    lines = [_marked(line, verdict.failing_index) for line in verdict.lines()]
     text = "\n".join(lines)
-    for note in (*checked.history.notes, checked.why):
-        if note and one_line(note) not in text:
-            stream.write(f"note: {one_line(note)}\n")
-    stream.writelines(f"{one_line(line)}\n" for line in (*lines, *checked.order))
+    if verdict.figure is not None and one_line(verdict.figure.summary) not in text:
+        lines.insert(1, f"  {verdict.figure.summary}")
+    notes = [note for note in (*checked.history.notes, checked.why) if note and one_line(note) not in text]
+    lines = [one_line(line) for line in (*(f"note: {note}" for note in notes), *lines, *checked.order)]
+
+    stream = sys.stderr if to_stderr else sys.stdout
+    if stream.isatty() or os.environ.get("FORCE_COLOR"):
+        from splitbrain.harness.commands.console import Console  # noqa: PLC0415 - rich is slow to load
+
+        Console(stderr=to_stderr).show(*lines)
+    else:
+        stream.writelines(f"{line}\n" for line in lines)
+
+
+def _marked(line: str, failing_index: int | None) -> str:
+    """Mark the row of the impossible operation in a counterexample, as a run's timeline does."""
+    is_its_row = re.match(rf" +\[{failing_index}(\.\.\d*)?\]  +process ", line)
+    return f"{line}   <== violation" if is_its_row else line
 
 
 def draw(path: Path, checked: Checked) -> None:

@@ -226,8 +226,7 @@ class Source:
         exercised = results.details.get("exercised", {})
         if stored_outage := exercised.get("longest_outage"):
             outage = msgspec.convert(stored_outage, Outage)
-            yield "longest outage", f"{outage.subject()} for {outage.seconds:.2f} s"
-            yield "its limit", outage.no_bound or f"{outage.bound_s:g} s"
+            yield "longest outage", f"{outage.seconds:.2f} s"
         elif exercised.get("searched_s"):
             yield "longest outage", "none"
         elif availability:  # a run of an earlier release

@@ -57,7 +57,8 @@ def test_a_sweep_can_stop_at_its_first_failure_and_shows_its_timeline(cli):
     first = min(seed for group in result.json["groups"] if group["valid"] is False for seed in group["seeds"])
     assert result.returncode == 1
     assert result.json["seeds"] <= first + 3, "only the seeds that were queued still run"
-    *lines, verdict, step = result.stderr.splitlines()
+    *lines, verdict = result.stderr.splitlines()
+    (step,) = [line for line in lines if line.startswith("  next ")]
     assert any(line.endswith("<== violation") for line in lines)
     assert verdict.startswith("INVALID  ")
     assert Path(shlex.split(step)[-1], "plan.json").exists()

@@ -15,7 +15,7 @@ from splitbrain.harness import systems
 from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, HIDDEN, OTHERS
 from splitbrain.nemesis.plan.families import FAMILIES
-from splitbrain.nemesis.plan.kinds import BASIC_NAMES, KINDS
+from splitbrain.nemesis.plan.kinds import KINDS, SCRIPTS
 from tests.support.reference.catalogues import subcommands
 
 ROOT = Path(__file__).parents[3]
@@ -132,7 +132,7 @@ def test_a_list_describes_every_name_even_on_a_narrow_terminal(cli, monkeypatch,
 
 def test_each_kind_of_fault_is_in_one_family(cli):
     kinds = {family: listed(cli("faults", family)) for family in FAMILIES}
-    assert sorted(name for names in kinds.values() for name in names) == sorted(KINDS.keys() - BASIC_NAMES)
+    assert sorted(name for names in kinds.values() for name in names) == sorted(KINDS.keys() - SCRIPTS.keys())
     assert (
         kinds["power-loss"]
         == ["power-loss", "torn-write", "lying-disk"]

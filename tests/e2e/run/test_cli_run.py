@@ -63,8 +63,8 @@ def test_the_seed_is_printed_first_and_last(cli, tmp_path):
     code, out, _ = cli("run", "--store", tmp_path, "--seed", "11", "--time-limit", 1)
     assert code == 0
     lines = out.strip().splitlines()
-    assert lines[0].startswith("seed 11")
-    assert lines[-1] == "this run used seed 11"
+    assert lines[0].endswith("seed 11")
+    assert lines[-1].startswith("VALID  seed 11, ")
 
 
 @pytest.mark.integration

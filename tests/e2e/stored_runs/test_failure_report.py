@@ -120,7 +120,7 @@ def test_the_report_fits_one_screen_and_goes_from_cause_to_symptom(cli, stale, t
         assert all(f"[{index}.." in text for index in failure.operations)
         assert re.search(r"(?s)inject: .*<== violation", text)
         assert failure.reason in text
-    assert all(word in done.stdout for word in ("report.html", "splitbrain replay ", "splitbrain shrink "))
+    assert all(word in done.stdout for word in ("report.html", "splitbrain run ", "splitbrain shrink "))
     assert "notation:" not in done.stdout
     assert "random" not in lines[-1]
 
@@ -129,7 +129,7 @@ def test_the_rest_is_in_the_file_and_behind_verbose(cli, stale, tmp_path):
     done = cli("run", *STALE_READ, "--seed", read_results(stale).seed, "--verbose", cwd=tmp_path)
     for text in (done.stdout, (tmp_path / "store/latest/report.txt").read_text()):
         assert "notation:" in text
-        assert "to rerun this seed: splitbrain run" in text
+        assert re.search("rerun.* splitbrain run", text)
 
 
 def test_the_page_quotes_its_notation_unchanged(stale):

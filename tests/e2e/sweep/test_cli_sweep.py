@@ -252,5 +252,5 @@ def test_the_summary_of_an_endless_sweep_is_printed_again_without_a_run(cli, tmp
     first = cli("sweep", "--until", "1s", *SMALL, cwd=tmp_path).json
     again = cli("sweep", "--resume", first["results_file"], "--until", 0, "--jobs", 1, "--json", cwd=tmp_path)
     assert (again.json["valid"], again.json["seeds"]) == (True, first["seeds"])
-    assert again.stderr.endswith(f"--resume {first['results_file']} --jobs 1\n")
+    assert f"--resume {first['results_file']} --jobs 1\n" in again.stderr
     assert cli("sweep", "--until", 0, cwd=tmp_path).returncode == 254

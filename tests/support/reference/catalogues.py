@@ -23,7 +23,8 @@ from splitbrain.harness.systems.raft.tunables import TUNABLES
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Option
 from splitbrain.nemesis.linux.backend import needs
-from splitbrain.nemesis.plan.kinds import HUES, KINDS, FaultKind
+from splitbrain.nemesis.plan.families import FAMILIES, family_of
+from splitbrain.nemesis.plan.kinds import KINDS, SCRIPTS, FaultKind
 from splitbrain.raft import settings as server
 from tests.support.reference.markdown import code, prose, table
 
@@ -112,11 +113,24 @@ def _spelling(action: argparse.Action) -> str:
 def faults() -> Iterator[str]:
     plan = draw_plan(Config(seed=1, time_limit_s=1))
     plans = {name: replace(plan, config=replace(plan.config, cluster=name)) for name in CLUSTERS}
-    for category in HUES:
-        yield f"## {_capitalized(category)}"
-        kinds = (kind for kind in KINDS.values() if kind.category == category)
-        rows = ((code(kind.name), _clusters_of(kind, plans), _describe(kind)) for kind in kinds)
-        yield table(("fault", "clusters", "effect"), rows)
+    clusters = {name: _clusters_of(kind, plans) for name, kind in KINDS.items()}
+    yield "## The families"
+    rows = ((f"[{code(name)}](#{name})", summary, clusters[name]) for name, (summary, _) in FAMILIES.items())
+    yield table(("family", "effect", "clusters"), rows)
+
+    yield "## The kinds of each family"
+    for family in FAMILIES:
+        rows = []
+        for name, kind in KINDS.items():
+            if family_of(name) == family and name not in SCRIPTS:
+                exception = "" if clusters[name] == clusters[family] else f". Clusters: {clusters[name]}"
+                rows.append((code(name), _describe(kind) + exception))
+        yield f"### {family}"
+        yield table(("kind", "effect"), rows)
+
+    yield "## Scripts of sweeps"
+    yield "A sweep chooses these itself. You meet their names in the command that reruns one of its seeds."
+    yield table(("script", "effect"), ((code(name), _describe(kind)) for name, kind in SCRIPTS.items()))
 
 
 def _clusters_of(kind: FaultKind, plans: dict[str, Plan]) -> str:

@@ -92,4 +92,4 @@ def test_every_choice_is_on_the_page():
 
 @pytest.mark.parametrize("plan", re.findall(r"```json\n(.*?)```", PLANS, re.DOTALL))
 def test_the_plans_on_the_page_can_be_read(plan):
-    check_plan(decode(plan), NODES)
+    check_plan(decode(plan, NODES), NODES)

@@ -124,7 +124,7 @@ def test_the_first_seed_of_a_night_keeps_a_given_length(tmp_path, clock):
     assert run.config.time_limit_s == CONFIG.time_limit_s
 
 
-@pytest.mark.parametrize("verdict", ["valid", "invalid"])
+@pytest.mark.parametrize("verdict", ["valid", "unknown"])
 def test_the_summary_names_every_run_that_a_deadline_has_cut(verdict):
     tally = Tally()
     tally.add(replace(passed(task()), seed=4, valid=verdict, cut="after 12.0 of 25 s"))

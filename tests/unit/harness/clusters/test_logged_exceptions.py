@@ -3,6 +3,7 @@
 `runtime_logs` holds what the real runtimes printed for small programs, without the folders of their paths.
 """
 
+import re
 from pathlib import Path
 
 import pytest
@@ -79,7 +80,9 @@ def test_each_panic_has_a_signature_and_released_ones_still_match(tmp_path):
             accepted={key: "known"},
         )
         assert settings.accepted.get(settings.entry_for(gap)) == reason
-    display = SweepDisplay(Tally(), 1, Console())
+    display = SweepDisplay(Tally(), 1, console := Console())
     display.tally.add(result)
-    assert "cycle in log" in display.closing_lines()[1]
+    with console.capture() as screen:
+        display.print_failures()
+    assert re.search("also in seed 7: .*cycle in log", screen.get())
     assert display.to_json()["groups"][0]["other_signatures"] == [{"signature": cycle, "seeds": [7]}]

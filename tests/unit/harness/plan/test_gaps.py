@@ -22,7 +22,6 @@ from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import availability, gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.exercise_figures import exercise_of
@@ -63,10 +62,6 @@ def figures_of(sweep):
 
 def gaps_of(sweep):
     return gaps.gaps_of(figures_of(sweep), is_campaign=True)
-
-
-def steps_of(sweep):
-    return next_steps.after_pass(figures_of(sweep), Origin(sweep.config, sweep.explicit), "go on", "COMMAND")
 
 
 def running(sweep):
@@ -138,7 +133,7 @@ def test_the_released_fields_alone_give_the_same_causes(prepared):
 def test_a_built_in_system_is_not_asked_for_lines_of_an_adapter(prepared, system):
     sweep = prepared(f"--system {system} --nodes 3")
     figures = figures_of(sweep)
-    text = "\n".join([*reach.lines(figures), *steps_of(sweep)])
+    text = "\n".join(reach.lines(figures))
     assert "not tested" in text
     assert not re.search("your adapter|add `", text)
 
@@ -174,30 +169,26 @@ def test_a_gap_has_the_cause_that_the_sweep_gives_it(prepared, words, key, cause
     assert {gap.key: gap.obstacle.cause for gap in gaps_of(prepared(words))}[key] is cause
 
 
-def test_a_pass_has_three_steps_which_join_the_gaps_of_one_instruction(prepared):
-    seeds, methods, survives = steps_of(prepared())
-    assert re.fullmatch("next, go on, to reach partitions, kills, .*: COMMAND", seeds)
-    assert all(name in methods for name in ("def digests(", "def delete(", "takes_payloads"))
-    assert survives.count("survives = ['power-loss', 'disk-error']") == 1
-    assert "--verbose lists" in seeds
-
-
-def test_a_gap_with_too_many_lines_for_a_step_is_only_counted(prepared):
-    too_many = [f"line {number}" for number in range(next_steps.SUBJECTS_MAX + 1)]
-    long = gaps.Gap("scans", "no scans", obstacles.lack("no methods", *too_many))
-    short = gaps.Gap("kills", "no kills", obstacles.omit("", "--fault"))
-    origin = Origin(prepared("--fault pause").config, ["cluster", "faults"])
-    assert next_steps.for_gaps([long, short], origin, "go on", "COMMAND") == [
-        "next, go on (--verbose lists 1 more gap): COMMAND",
-        "next, to test kills: splitbrain sweep --cluster virtual --budget 5m",
-    ]
+@pytest.mark.parametrize(
+    ("words", "action"),
+    [("", "try other patterns of faults"), ("--fault pause --no-basic-checks", "try more seeds")],
+)
+def test_the_next_step_promises_what_the_planner_would_run(prepared, words, action):
+    sweep = prepared(words)
+    (step,) = next_steps.first_sweep(Origin(sweep.config, sweep.explicit))
+    assert step.text.startswith(f"{action}: splitbrain sweep ")
 
 
 def test_a_command_that_a_sweep_would_reject_is_no_step(prepared):
     sweep = prepared()
-    gap = gaps.Gap("magic", "no magic", obstacles.give("", "--workload", "magic"))
-    steps = next_steps.for_gaps([gap], Origin(sweep.config, sweep.explicit), "go on", "COMMAND")
-    assert steps == ["next, go on (--verbose lists 1 more gap): COMMAND"]
+    assert next_steps.first_sweep(Origin(sweep.config.replace(workload="magic"), ["workload"])) == []
+
+
+def test_a_pass_names_the_first_gaps_that_the_user_can_close(prepared):
+    listed = gaps_of(prepared())
+    (row,) = reach.untested_lines(listed, "--verbose")
+    assert row.text.startswith(listed[0].title)
+    assert row.text.endswith(f" and {sum(gap.is_closable for gap in listed) - 3} more; see --verbose")
 
 
 def test_a_run_that_saw_the_obstacle_decides_the_cause():
@@ -246,12 +237,3 @@ def test_the_gap_of_unused_workloads_names_the_one_that_its_step_runs():
     assert before.title == "the workload set"
     assert before.obstacle.gives == ("--workload", "set")
     assert after.title == "the workload counter"
-
-
-@pytest.mark.parametrize(("failover_s", "is_advised"), [(0, False), (1, True)])
-def test_transfers_are_advised_only_with_a_failover(prepared, failover_s, is_advised):
-    sweep = prepared(lines=[f"failover_s = {failover_s}"])
-    obstacle = system_of(sweep.config).obstacle_to("transfers")
-    gap = gaps.Gap("transfers", "", obstacle, "leadership-transfers")
-    steps = next_steps.for_gaps([gap], Origin(sweep.config, sweep.explicit), "go on", "COMMAND")
-    assert ("transfer_leadership" in steps[-1]) == is_advised

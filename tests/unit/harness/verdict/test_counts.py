@@ -22,11 +22,11 @@ def fault(name, start_s=None, *, is_armed=False):
 @pytest.mark.parametrize(
     ("events", "text"),
     [
-        ([fault("a", 1), fault("b", 2)], "2 faults"),
-        ([fault("a", 1), fault("b")], "1 of 2 planned faults injected (1 did not fit into the run)"),
+        ([fault("a", 1), fault("b", 2)], "2 injected"),
+        ([fault("a", 1), fault("b")], "1 of 2 injected (1 did not fit into the run)"),
         (
             [fault("a", is_armed=True), fault("b", is_armed=True), fault("a.1", 1), fault("a.2", 2)],
-            "1 of 2 planned faults injected, 2 times in all (1 waited for an event that did not come)",
+            "1 of 2 injected, 2 times in all (1 waited for an event that did not come)",
         ),
     ],
 )
@@ -37,7 +37,7 @@ def test_planned_faults_that_were_not_injected_have_a_reason(events, text):
 
 def test_a_run_that_was_stopped_counts_all_faults_of_its_plan():
     results = SimpleNamespace(fault_events=[fault("a", 1)], faults=1)
-    assert report.fault_count(results, 3).startswith("1 of 3 planned faults injected (2 would have come")
+    assert report.fault_count(results, 3).startswith("1 of 3 injected (2 would have come")
 
 
 def test_lists_of_one_length_are_told_apart():
@@ -58,8 +58,8 @@ def test_the_checks_of_a_leader_are_not_counted_without_a_failover():
     checklist = Checklist()
     checklist.open(Task(sweep, 0))
     assert "isolated-leader" in {entry.name for entry in checklist.entries()}
-    assert "isolated-leader" not in next(checklist.overview())
-    assert f"0 of {len(checklist.applicable())} passed" in next(checklist.overview())
+    assert "isolated-leader" not in next(checklist.overview()).text
+    assert f"0 of {len(checklist.applicable())} passed" in next(checklist.overview()).text
 
 
 def test_the_time_of_all_checks_follows_from_their_lengths():

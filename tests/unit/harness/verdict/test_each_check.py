@@ -6,6 +6,7 @@ import re
 import pytest
 
 from splitbrain.checkers.compiled import fast
+from splitbrain.harness.commands import layout
 from splitbrain.harness.report import page, summary
 from splitbrain.harness.subjects.shrinking import stored_timeline
 from tests.support.made_up_runs import CASES, sealed_run
@@ -31,7 +32,9 @@ def outputs(case, folder):
     texts = {
         "results.json": "\n".join(results_lines(run.run_dir)),
         "report.txt": (run.run_dir / "report.txt").read_text(),
-        "terminal": "\n".join(summary.evidence(run, is_verbose=False)),
+        "terminal": "\n".join(
+            [*summary.evidence(run, is_verbose=False), *layout.aligned(summary.rows(run, is_verbose=False))]
+        ),
         "story.txt": stored_timeline(run) if run.results.failures else "",
         "report.html": "\n".join(map("".join, HEADINGS.findall(page.page_of(run.run_dir)))),
     }

@@ -316,7 +316,7 @@ def test_a_campaign_names_the_basic_check_of_its_longest_outage():
     tally = Tally()
     figures = Exercise(load_s=40, searched_s=40, longest_outage=longest_outage(outage))
     tally.add(Result(0, "valid", exercise=figures, basic_check="elections"))
-    assert "in basic check elections" in next(pass_lines(tally.exercise))
+    assert "in basic check elections" in next(pass_lines(tally.exercise)).text
 
 
 def test_a_longer_outage_does_not_hide_an_unjudged_stall():
@@ -329,8 +329,8 @@ def test_a_longer_outage_does_not_hide_an_unjudged_stall():
 def test_no_outage_is_claimed_only_after_a_search():
     assert longest_outage(lambda *_: False) is None
     searched, unsearched = Exercise(load_s=40, searched_s=40), Exercise(load_s=40)
-    assert list(pass_lines(searched)) == ["longest outage: none of 0.1 s or more"]
-    assert list(pass_lines(searched + unsearched)) == ["longest outage: not known"]
+    assert list(map(str, pass_lines(searched))) == ["longest outage: none of 0.1 s or more"]
+    assert list(map(str, pass_lines(searched + unsearched))) == ["longest outage: not known"]
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,29 @@
+"""`Row`, a labelled fact about a run or a campaign. A screen aligns rows in a column; a report prints them as lines."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Row(NamedTuple):
+    """A fact with a short label.
+
+    Attributes:
+        label: "" continues the previous row.
+        title: its label in a report, if that differs; "" for none.
+
+    >>> print(Row("outage", "none", title="longest outage"))
+    longest outage: none
+    """
+
+    label: str
+    text: str
+    title: str | None = None
+
+    def __str__(self) -> str:
+        title = self.label if self.title is None else self.title
+        return f"{title}: {self.text}" if title else self.text
+
+
+#: A line of a summary. A string is prose, such as a note.
+Line = Row | str
