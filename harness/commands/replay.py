@@ -134,7 +134,10 @@ def main(args: argparse.Namespace) -> int:
 
 def _next_steps(replay: Replay, source: Path) -> list[str]:
     if (source / files.FAILURE).exists():
-        return [f"test a fix: {files.command('confirm', source)}"]
+        confirm = f"test a fix: {files.command('confirm', source)}"
+        if replay.reproduced and replay.saved is not None and not replay.saved.is_shrunk:
+            return [f"shrink it before you fix it: {files.command('shrink', source)}", confirm]
+        return [confirm]
     results = replay.shown.results
     return [f"shrink it: {files.command('shrink', results.run_dir)}"] if results.failure is not None else []
 

@@ -12,12 +12,14 @@ import argparse
 import contextlib
 import json
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.commands.recording import kept, new_run
 from splitbrain.harness.commands.run import add_node_flag
 from splitbrain.harness.config import addresses, durations
@@ -26,9 +28,11 @@ from splitbrain.harness.nightly import relocation
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report.artifacts import present
-from splitbrain.harness.reproduce import corpus, improvement
+from splitbrain.harness.reproduce import corpus, improvement, replay
+from splitbrain.harness.reproduce.corpus import Saved
+from splitbrain.harness.reproduce.forms import Form, FormName, FormState
 from splitbrain.harness.run.execute import Execution, execute
-from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.run.progress import QuietProgress, positions_to
 from splitbrain.harness.shrink.driver import Step
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
@@ -67,14 +71,23 @@ def main(args: argparse.Namespace) -> int:
     store.require(directory)
     display = _Display(Console(stderr=args.json))
     display.print(f"seed {plan.seed}: shrinking {one_line(str(args.run_dir))}")
-    if not plan.config.cluster_kind.is_simulated and is_saved_failure:
-        display.print(f"  a saved failure has no history, so its plan runs first: {_run_of(plan)}")
-    subject = subject_of(plan.config)
     stored = StoredRun(run_dir, directory, args.tries, display.step)
-    signature = ""
-    with contextlib.suppress(ConfigError):  # without a saved failure's record, the first failure is kept
-        signature = corpus.read_record(run_dir).signature if is_saved_failure else ""
-    reduction = subject.shrink(plan, args.budget_s, stored, signature)
+    saved = None
+    if is_saved_failure:
+        with contextlib.suppress(ConfigError):  # without its record, the first failure of `plan.json` is kept
+            saved = corpus.read(args.run_dir)
+    signature = saved.failure.signature if saved is not None else ""
+    forms = (
+        _forms_of(saved, display) if saved is not None else [Form(FormName.BEST, FormState.UNSHRUNK, plan)]
+    )
+    for start in forms:
+        plan = start.plan or plan
+        if is_saved_failure and not plan.config.cluster_kind.is_simulated:
+            display.print(f"  a saved failure has no history, so its plan runs first: {_run_of(plan)}")
+        with display.positions():
+            reduction = subject_of(plan.config).shrink(plan, args.budget_s, stored, signature)
+        if reduction is not None:
+            break
     if reduction is None:
         raise ConfigError(
             f"run {args.run_dir}: the run does not fail when it is repeated, so there is nothing to "
@@ -94,23 +107,41 @@ def main(args: argparse.Namespace) -> int:
             stack.enter_context(kept(execution.run_dir))
         else:
             new_dir = stack.enter_context(new_run(directory, reduction.plan))
-            run = subject.execute if plan.config.is_scenario else execute
+            run = subject_of(plan.config).execute if plan.config.is_scenario else execute
             execution = run(reduction.plan, new_dir, QuietProgress())
         if not plan.config.is_scenario:  # a scenario's run has already written its timeline and HTML report
             store.save(execution.run_dir, files.STORY, reduction.story)
             present(execution)
         display.result(plan, reduction, execution, args.tries)
-        is_saved = is_saved_failure and _improve(args.run_dir, reduction, execution, display)
+        is_saved = saved is not None and _improve(saved, start, reduction, execution, display)
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution) | {"saved": is_saved}) + "\n")
         return EXIT_CODES[execution.results.verdict]
 
 
-def _improve(folder: Path, reduction: Reduction, execution: Execution, display: _Display) -> bool:
+def _forms_of(saved: Saved, display: _Display) -> list[Form]:
+    """Return the forms of a failure that can run here, the best first."""
+    best, *others = saved.ranked_forms
+    if best.name is not FormName.EXACT:
+        return [best, *others]
+    replays, notes = replay.forms_of(saved.directory, None, None, None, saved)
+    for note in notes:
+        display.print(one_line(f"  {note}"))
+    exact = [best._replace(plan=one.plan) for one in replays if one.form is FormName.EXACT]
+    return [*exact, *others]
+
+
+def _improve(
+    saved: Saved, start: Form, reduction: Reduction, execution: Execution, display: _Display
+) -> bool:
     """Offer the result to a saved failure, and return whether its folder has got it."""
+    folder = saved.directory
     try:
-        saved, is_accepted = corpus.read(folder), relocation.may_be_accepted(folder)
-        outcome = improvement.improve(saved, reduction, execution, display.print, is_accepted=is_accepted)
+        is_accepted = relocation.may_be_accepted(folder)
+        with display.positions():
+            outcome = improvement.improve(
+                saved, start, reduction, execution, display.print, is_accepted=is_accepted
+            )
     except (ConfigError, SetupError) as error:  # the folder may be read-only, and the store has the result
         outcome = improvement.Improvement(False, str(error))
     change = "now has the shrunk plan; commit it" if outcome.is_saved else "keeps its plan"
@@ -146,6 +177,15 @@ class _Display:
     def print(self, text: str) -> None:
         """Print plain text."""
         self._console.print_plain(text)
+
+    @contextlib.contextmanager
+    def positions(self) -> Iterator[None]:
+        """Show how far the current run is."""
+        with (
+            ProgressLine(self._console) as line,
+            positions_to(lambda text: line.show(f"  this run is {text}")),
+        ):
+            yield
 
     def step(self, step: Step[Plan]) -> None:
         """Show each attempt on real nodes, and otherwise only those that change the size."""

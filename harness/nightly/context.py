@@ -7,14 +7,16 @@ import functools
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign import pool, positions
 from splitbrain.harness.campaign.loop import run_tasks, unique_label
 from splitbrain.harness.campaign.time_budget import TimeBudget
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.nightly.findings import FAILING, Night, rough_duration
 from splitbrain.harness.nightly.recheck import Recheck
@@ -76,6 +78,8 @@ class NightContext:
 
     def finish(self) -> None:
         self._write_evidence()
+        for recheck in self.rechecks:
+            recheck.finding.is_unfinished = recheck.is_unfinished and not self.confirmation
         self.night.ended = True
         self.night.seconds = time.monotonic() - self.started_s
 
@@ -106,12 +110,13 @@ class NightContext:
     def run_jobs(
         self,
         jobs: Iterable[tuple[Owner, Task]],
+        name_of: Callable[[Owner, Task], str],
         *,
         is_parallel: bool,
         keep: bool = False,
         is_optional: bool = False,
     ) -> Iterator[tuple[Owner, Task, Result]]:
-        """Run tasks on workers; yield each result with its owner and task.
+        """Run tasks on workers; yield each result with its owner and task. `name_of` names a run in the progress line.
 
         Without `is_parallel` one task runs at a time, as real clusters need. With `keep` a failing run is stored;
         a failing run that cannot be repeated exactly is stored unless its task says otherwise. If the runs
@@ -121,8 +126,15 @@ class NightContext:
         overtime_s = max(OVERTIME_S_MIN, OVERTIME_SHARE * self.settings.budget_s)
         abandon_s = max(self.budget.end_s, time.monotonic()) + overtime_s
 
+        def running() -> str:
+            """Describe the oldest run that has said how far it is."""
+            for label, job in in_flight.items():
+                if position := positions.read(Path(directory), label):
+                    return f"{name_of(*job)} is {position}"
+            return ""
+
         def idle() -> None:
-            self.checkpoint()
+            self.checkpoint(activity=running())
             if is_optional and time.monotonic() > abandon_s:
                 raise _OutOfTimeError
 
@@ -150,7 +162,15 @@ class NightContext:
         workers = pool.local_workers(self.jobs if is_parallel else 1, queued=int(is_quick))
         with (
             contextlib.suppress(_OutOfTimeError),
-            contextlib.closing(run_tasks(self.budget.timed(tasks()), workers, idle=idle)) as results,
+            scratch.temporary("positions") as directory,
+            contextlib.closing(
+                run_tasks(
+                    self.budget.timed(tasks()),
+                    workers,
+                    work=functools.partial(positions.run, Path(directory)),
+                    idle=idle,
+                )
+            ) as results,
         ):
             for result in results:
                 if result.signature == DISAGREEMENT:
@@ -170,7 +190,7 @@ class NightContext:
         """Return the monotonic time at which this fraction of the remaining time is used."""
         return (1 - share) * time.monotonic() + share * self.time_at(1.0)
 
-    def checkpoint(self, *, at_once: bool = False) -> None:
+    def checkpoint(self, *, at_once: bool = False, activity: str = "") -> None:
         """Periodically show progress, and write the evidence and the reports in case the process is killed."""
         night = self.night
         night.seconds = time.monotonic() - self.started_s
@@ -178,11 +198,21 @@ class NightContext:
             self._saved_s = night.seconds
             self._write_evidence()
             self._save(night)
-        if night.seconds - self._shown_s >= PROGRESS_EVERY_S:
-            self._shown_s = night.seconds
-            self.display.show(self.estimate() if self.confirmation else self._progress())
+        self.show_progress(activity)
 
-    def _progress(self) -> str:
+    def show_progress(self, activity: str) -> None:
+        """Periodically show what is running, and what has been done."""
+        seconds = time.monotonic() - self.started_s
+        if seconds - self._shown_s < PROGRESS_EVERY_S:
+            return
+        self._shown_s = seconds
+        if self.confirmation:
+            self.display.show("; ".join(filter(None, (activity, self.estimate()))))
+        else:
+            text = "; ".join(filter(None, (activity, self._done()))) or "no run has ended yet"
+            self.display.show(f"{seconds:.0f} of {self.settings.budget_s:g} s: {text}")
+
+    def _done(self) -> str:
         tallies = [campaign.tally for campaign in self.night.campaigns]
         counts = {
             "recheck": self.recheck_runs,
@@ -190,8 +220,7 @@ class NightContext:
             "new seed": sum(tally.seeds for tally in tallies),
             "failure": sum(finding.state in FAILING for finding in self.night.findings),
         }
-        done = ", ".join(counted(count, noun) for noun, count in counts.items() if count)
-        return f"{self.night.seconds:.0f} of {self.settings.budget_s:g} s: {done or 'no run has ended yet'}"
+        return ", ".join(counted(count, noun) for noun, count in counts.items() if count)
 
     def estimate(self) -> str:
         """Say how many trials `confirm` has yet to run, and for how long. Failures share their suite's seeds."""

@@ -25,14 +25,17 @@ from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce import exact_form, improvement, trials
 from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step
+from splitbrain.harness.run.progress import positions_to
 from splitbrain.harness.shrink import cut
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task
 from splitbrain.harness.subjects.cluster import summarize_in_full
 from splitbrain.harness.verdict.signature import Signature
 
-SHRINKING_SHARE = 0.4  # the fraction of the remaining time for one step
+SHRINKING_SHARE = 0.6  # the fraction of the remaining time for one step
 SHRINK_S_MAX = 60.0  # for one failure
+#: A failure that makes the night red gets so many times as long, if its best plan runs unmodified servers.
+SERVERS_FACTOR = 5
 #: The first `SHRUNK_LATE_MAX` failures get `SHRINK_S_MIN` even after the budget, so that the report has timelines.
 SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3
 REAL_SHRINK_TRIES = 2  # for each candidate on real time
@@ -50,13 +53,10 @@ class Examiner:
         self._shrunk_count = 0
 
     def keep_cut(self, recheck: Recheck, result: Result) -> None:
-        """Go on from the cut of a failure's first run in this nightly run, and size its trials by that."""
+        """Save the cut of a failure's first run in this nightly run, if its second run has shown that this fails."""
         if result.run_dir is None or (recorded := cut.recorded_in(Path(result.run_dir))) is None:
             return
         ran, cut_s = plans.read(Path(result.run_dir, files.PLAN), allow_code=True), recorded.end_ms / 1000
-        if not recheck.failure.cut_s and _is_same_run(ran, recheck.saved.first_plan):
-            recheck.replace_plans(recheck.saved._replace(failure=replace(recheck.failure, cut_s=cut_s)))
-
         # `confirm` only adds files.
         name = FormName.RECURRENCE if recheck.saved.confirmation else FormName.BEST
         form = recheck.saved.form(name)
@@ -69,25 +69,19 @@ class Examiner:
             recheck.update_record(events_sha256=recorded.events_sha256)
         recheck.finding.notes.append(f"its plan was cut from {ran.config.time_limit_s:g} s to {cut_s:.1f} s")
 
-    def with_unmeasured_cut(self, rechecks: Sequence[Recheck]) -> list[Recheck]:
-        """Return the failures whose trials come before all other steps."""
-        return [recheck for recheck in rechecks if recheck.next_step() is Step.MEASURE_CUT]
-
     def reduce(self, rechecks: Sequence[Recheck]) -> None:
         """Look for the exact form of each real failure, and shrink what no earlier nightly run has."""
-        for recheck in rechecks:
-            recheck.postponed.add(Step.MEASURE_CUT)
         waiting = [recheck for recheck in rechecks if recheck.next_step() in _REDUCING]
         for position, recheck in enumerate(waiting):
             least_s = SHRINK_S_MIN if self._shrunk_count < SHRUNK_LATE_MAX else 0.0
             self._shrunk_count += 1
             while (step := recheck.next_step()) and step in _REDUCING:
                 recheck.postponed.add(step)
-                seconds = self._allowance(len(waiting) - position, least_s)
+                seconds = min(self._allowance(len(waiting) - position, least_s), _seconds_max(recheck, step))
                 if step is Step.MOVE_TO_VIRTUAL_TIME:
                     self._find_exact_form(recheck, seconds)
                 elif seconds > 0 and self._fits(recheck.saved.plan_of(_SHRUNK_BY[step]), seconds):
-                    self._shrink(recheck, _SHRUNK_BY[step], seconds)
+                    self._shrink(recheck, step, seconds)
                     least_s = 0.0  # one timeline is enough for the report
         for position, recheck in enumerate(rechecks):
             if position < SHRUNK_LATE_MAX or time.monotonic() < self._context.time_at(1.0):
@@ -119,7 +113,7 @@ class Examiner:
     def _allowance(self, failures_left: int, least_s: float) -> float:
         """Return the seconds for one step of an examination."""
         share_s = (self._context.time_after(SHRINKING_SHARE) - time.monotonic()) / failures_left
-        return min(max(share_s, least_s), SHRINK_S_MAX)
+        return max(share_s, least_s)
 
     def _find_exact_form(self, recheck: Recheck, seconds: float) -> None:
         """Try a real cluster's failure on virtual time. Without a conclusion, the next nightly run tries again."""
@@ -158,15 +152,20 @@ class Examiner:
         if not is_found:
             recheck.record_move(FormName.EXACT, exact_form.conclusion(saved, config.cluster, misses))
 
-    def _shrink(self, recheck: Recheck, name: FormName, seconds: float) -> None:
+    def _shrink(self, recheck: Recheck, step: Step, seconds: float) -> None:
         """Shrink a form. It counts as shrunk if the search kept the failure, and more time would not help."""
-        finding, plan = recheck.finding, recheck.saved.plan_of(name)
+        finding, name = recheck.finding, _SHRUNK_BY[step]
+        plan = recheck.saved.plan_of(name)
         assert plan is not None, "`next_step` shrinks only forms with a plan"
-        self._context.display.show(
-            f"shrinking {finding.name} on {plan.config.cluster}, for up to {seconds:.0f} s"
-        )
+        activity = f"shrinking {finding.signature} on {plan.config.cluster} for up to {seconds:.0f} s"
+        self._context.show_progress(activity)
         try:
-            with scratch.temporary("shrink") as directory:
+            with (
+                scratch.temporary("shrink") as directory,
+                positions_to(
+                    lambda position: self._context.show_progress(f"{activity}, an attempt is {position}")
+                ),
+            ):
                 start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
                 reduction = subject_of(plan.config).shrink(start, seconds, stored, finding.signature)
                 is_kept = False
@@ -176,7 +175,7 @@ class Examiner:
         except (ConfigError, SetupError) as error:  # the other suites must still run
             self._context.night.add_problem(f"failure {finding.name} was not shrunk: {error}")
             return
-        is_final = seconds >= SHRINK_S_MAX
+        is_final = seconds >= _seconds_max(recheck, step)
         if reduction is not None and is_kept:
             is_final |= reduction.search.is_complete or not trials.is_parallel(plan.config)
         if is_interrupted:
@@ -224,7 +223,11 @@ class Examiner:
         is_optional: bool = False,
     ) -> Iterator[tuple[Recheck, Task, Result]]:
         for recheck, task, result in self._context.run_jobs(
-            jobs, is_parallel=is_parallel, keep=keep, is_optional=is_optional
+            jobs,
+            lambda _recheck, task: f"a saved failure on {task.config.cluster}",
+            is_parallel=is_parallel,
+            keep=keep,
+            is_optional=is_optional,
         ):
             self._context.note_other_bugs([recheck], task, result)
             yield recheck, task, result
@@ -283,7 +286,7 @@ class Examiner:
     def try_on_real_cluster(self) -> None:
         """Rerun the virtual cluster's failures on a real cluster, in rotation."""
         for recheck in self._context.rechecks:
-            recheck.postponed.update((Step.MEASURE_CUT, *_REDUCING, Step.MEASURE))
+            recheck.postponed.update((*_REDUCING, Step.MEASURE))
         tries: dict[Recheck, list[Result]] = {
             recheck: []
             for recheck in self._context.rechecks
@@ -300,6 +303,14 @@ class Examiner:
                 results += [result for _, _, result in runs]
         for recheck, results in tries.items():
             recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
+
+
+def _seconds_max(recheck: Recheck, step: Step) -> float:
+    """Return the time after which a step has had enough. An attempt on unmodified servers takes seconds."""
+    best = recheck.saved.ranked_forms[0]
+    is_slow = best.plan is not None and not best.plan.config.cluster_kind.is_simulated
+    is_urgent = recheck.finding.accepted is None and _SHRUNK_BY.get(step) is best.name
+    return SHRINK_S_MAX * SERVERS_FACTOR if is_slow and is_urgent else SHRINK_S_MAX
 
 
 def _is_same_run(plan: Plan, other: Plan) -> bool:

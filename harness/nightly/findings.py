@@ -32,8 +32,8 @@ from splitbrain.harness.record.left_behind import Entry
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
-from splitbrain.harness.reproduce.forms import FormName, FormState
-from splitbrain.harness.reproduce.trials import CUT, Kind
+from splitbrain.harness.reproduce.forms import FormName
+from splitbrain.harness.reproduce.trials import BEST, Kind
 from splitbrain.harness.subjects.base import Result
 
 PROBLEMS_MAX = 100
@@ -96,6 +96,7 @@ class Finding:
         uncovered: the kinds of trial that were given up, by name.
         notes: what has changed since it was measured, and what the user should edit.
         entry: the key of `[accept]` that applies to it, also in `confirm`, where it is not `accepted`.
+        is_unfinished: it fails, and the nightly run has ended before its best plan was shrunk and measured.
     """
 
     suite: str
@@ -118,6 +119,7 @@ class Finding:
     uncovered: dict[str, Uncovered] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     entry: str | None = None
+    is_unfinished: bool = False
 
     @property
     def is_accepted_by_folder(self) -> bool:
@@ -149,10 +151,8 @@ class Finding:
 
     @property
     def shrink_command(self) -> str:
-        """The command that shrinks it, if it fails and its saved plan is not fully shrunk; otherwise ""."""
-        if self.saved is None or self.state not in FAILING:
-            return ""
-        if self.saved.form(FormName.BEST).state is not FormState.UNSHRUNK:
+        """The command that shrinks and measures it, if the nightly run has not finished that; otherwise ""."""
+        if self.saved is None or not self.is_unfinished:
             return ""
         return shell_command("splitbrain", "shrink", str(from_here(self.saved.directory)))
 
@@ -187,10 +187,10 @@ class Finding:
         """Estimate the time that one worker needs for the missing trials of a kind."""
         if self.saved is None:
             return 0.0
-        timed, cut_s = self.saved.failure.trial_seconds, self.saved.failure.cut_s
+        timed = self.saved.failure.trial_seconds
         fixed_s, factor = GUESSED_SECONDS[kind.config.repeatability]
-        if CUT in timed:  # a short run shows how long the start and the end take
-            fixed_s = max(fixed_s, timed[CUT] - factor * cut_s)
+        if BEST in timed and kind.is_short:  # the best plan shows how long the start and the end take
+            fixed_s = max(fixed_s, timed[BEST] - factor * self.saved.needed_load_s)
         guess_s = fixed_s + factor * kind.config.time_limit_s
         if not kind.is_short:  # a night has timed the whole seeds of the suite
             guess_s = timed.get(kind.group, guess_s)
@@ -299,6 +299,7 @@ class SuiteCampaign:
         tally: their results. If the suite keeps the default faults, at least one fault must be shown to take effect.
         first_failure_s: the time from the start of the nightly run to the suite's first failing run.
         cut_short: how many runs an accepted failure kept from testing all of their plan.
+        waits_for_failure: a failure of the suite is not yet shrunk and measured, which comes before further seeds.
         new_checks: the basic checks that no earlier night has completed.
         earlier_stalls_s: the longest stall of each of the latest nights.
         next_place: where the next night goes on in the cycle of seeds (`harness.plan.run_kinds`); None if simulated.
@@ -314,6 +315,7 @@ class SuiteCampaign:
         self.tally.requires_any_fault = required.any_fault and not required.each_fault
         self.first_failure_s: float | None = None
         self.cut_short = 0
+        self.waits_for_failure = False
         self.new_checks: list[str] = []
         self.earlier_stalls_s: list[float] = []
         self.next_place: int | None = None

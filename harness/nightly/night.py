@@ -1,7 +1,7 @@
 """One nightly run, phase by phase (`_NightRunner.run`).
 
 It rechecks the failures that are saved in the regression corpus, runs each suite's basic checks and fresh (newly
-drawn) seeds, and saves the new failures. Each is shrunk and measured before further seeds run.
+drawn) seeds, and saves the new failures. Each is shrunk and measured before its suite runs further seeds.
 `confirm` performs only the rechecks.
 
 Terms
@@ -64,7 +64,6 @@ RECHECKS_END, FRESH_END = 0.5, 0.8
 MISSING_END = 0.6  # and the missing basic checks, which leaves time for the first seed of each suite
 CHECKS_SHARE = 0.5  # of the time for fresh seeds; basic checks that do not fit get what the seeds leave
 MEASURING_SHARE = 0.7  # the fraction of the remaining time in which the rates of failures are measured
-CUT_SHARE = 0.4  # likewise for the rates of cut plans, which come before shrinking
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
 Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, and its kind
@@ -179,12 +178,14 @@ class _NightRunner:
         """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
         while self._unexamined:  # each failure is examined once
             rechecks, self._unexamined = self._unexamined, []
-            self._run_trials(
-                self._examiner.with_unmeasured_cut(rechecks), self._context.time_after(CUT_SHARE)
-            )
             self._examiner.reduce(rechecks)
             self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
             self._add_other_failures()
+        # The night is red anyway, so what time is left goes to the rate of such a failure.
+        unfinished = [recheck.finding for recheck in self._rechecks if recheck.is_unfinished]
+        suites = {finding.suite for finding in unfinished if finding.accepted is None}
+        for campaign in self._night.campaigns:
+            campaign.waits_for_failure = campaign.suite.name in suites
 
     def _fit_suites(self) -> list[tuple[SuiteCampaign, Execution]]:
         """Scale each suite's faults to its system's recovery times, which may have to be measured first.
@@ -352,7 +353,12 @@ class _NightRunner:
     def _recheck(self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool) -> None:
         """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
         is_optional = is_trial and not self._context.confirmation
-        runs = self._context.run_jobs(jobs, is_parallel=is_parallel, is_optional=is_optional)
+        runs = self._context.run_jobs(
+            jobs,
+            lambda trial, _task: f"a trial ({trial[1].name})",
+            is_parallel=is_parallel,
+            is_optional=is_optional,
+        )
         for (rechecks, kind), task, result in runs:
             self._context.recheck_runs += 1
             for recheck in rechecks:
@@ -472,7 +478,7 @@ class _NightRunner:
                 self._examine()
 
     def _search(self, jobs: Iterable[schedule.Job], *, is_parallel: bool) -> None:
-        for campaign, task, result in self._context.run_jobs(jobs, is_parallel=is_parallel):
+        for campaign, task, result in self._context.run_jobs(jobs, _name_of_run, is_parallel=is_parallel):
             self._add_run(campaign, task, result)
 
     def _add_run(self, campaign: SuiteCampaign, task: Task, result: Result) -> None:
@@ -564,6 +570,11 @@ class _NightRunner:
     def _discard_unless_kept(self, result: Result) -> None:
         if result.run_dir is not None and result.run_dir not in self._kept_runs:
             store.discard(Path(result.run_dir))
+
+
+def _name_of_run(campaign: SuiteCampaign, task: Task) -> str:
+    run = f"the check {task.basic_check}" if task.basic_check else f"seed {task.seed}"
+    return f"{run} of {campaign.suite.name}"
 
 
 def _continued(plan: Plan) -> Plan:

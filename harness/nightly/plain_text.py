@@ -60,7 +60,7 @@ def _failure_lines(finding: Finding, *, shows_timeline: bool, is_verbose: bool) 
     if finding.command and (is_verbose or finding.saved is None):
         yield f"  to rerun its seed: {finding.command}"
     if finding.shrink_command:
-        yield f"  it is not fully shrunk yet; to shrink it: {finding.shrink_command}"
+        yield f"  it is not yet fully shrunk and measured; before you fix it, run: {finding.shrink_command}"
     if finding.run_dir is not None:
         yield f"  read more: {from_here(finding.run_dir) / PAGE}"
 

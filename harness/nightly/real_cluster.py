@@ -37,7 +37,7 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     `run_dir` is the failing virtual run, if it was stored. Each fault then hits the nodes that have the same roles
     (leader or follower) as its targets had in that run.
     """
-    plan = saved.cut_plan  # a shrunk plan needs exact timing, which a real cluster lacks
+    plan = saved.first_plan  # a shrunk plan needs exact timing, which a real cluster lacks
     if run_dir is not None:
         plan = performed(plans.read(Path(run_dir, PLAN), allow_code=True), Path(run_dir))
         plan = cut.of_run(plan, Path(run_dir))

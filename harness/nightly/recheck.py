@@ -24,23 +24,17 @@ from splitbrain.harness.nightly.findings import FAILING, Finding, Uncovered
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.reproduce import failpoints, trials
 from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
-from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.reproduce.evidence import MEASURE_S, MEASURED_TIMES, Evidence
 from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step, next_step
 from splitbrain.harness.reproduce.trials import Kind, Outcome
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.environment import environment_of
 
-# The keys of these tables say whether runs are deterministic: True for the simulator, False for real servers.
-#: The rate is measured until the failure has shown this many times...
-MEASURED_TIMES = {True: 10, False: 5}
-#: ...and for at most this many seconds in each nightly run.
-MEASURE_S = {True: 10.0, False: 300.0}
 # The keys of these are `Config.repeatability`.
 #: A kind of trial is given up after this many in a row that neither show the failure nor are clean.
 USELESS_MAX = {"exact": 40, "checked": 10, "statistical": 4}
 #: On real time a good plan can pass by chance, so another replaces it only after so many passes.
 REAL_MISSES_MAX = 3
-CUT_TRIALS_MAX = 10  # before shrinking; a cut plan that rarely fails must leave time for that
 
 
 class Recheck:
@@ -120,19 +114,18 @@ class Recheck:
         """Return the work that is due, if the failure has shown in this nightly run."""
         if self.finding.state not in FAILING:
             return None
-        has_cut = any(kind.name == trials.CUT for kind in self._usable_kinds())
-        return next_step(
-            self.saved.forms,
-            self.postponed,
-            is_measured=self._is_measured(),
-            has_unmeasured_cut=has_cut and self.failure.of_kind(trials.CUT).trials < CUT_TRIALS_MAX,
-        )
+        return next_step(self.saved.forms, self.postponed, is_measured=self._is_measured())
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether it has shown in this nightly run, and its best plan is not yet both shrunk and measured."""
+        return self.finding.state in FAILING and not (self.saved.is_shrunk and self._is_measured())
 
     def plans_to_run(self) -> list[tuple[Kind, Plan]]:
         """Return the saved plans that run as they are before any trial, the cheapest first."""
         runs: list[tuple[Kind, Plan]] = []
         for kind in self.finding.all_kinds:
-            if kind.plan is None or (kind.name == trials.CUT and kind.plan == self.saved.plan):
+            if kind.plan is None:
                 continue
             # Each `confirm` with a small budget would spend all of it on a long plan.
             has_passed = kind.runs_only_once and self.finding.passed(kind) > 0
@@ -179,10 +172,8 @@ class Recheck:
         if self.failure.state == "fixed":
             return None
         if finding.state in FAILING:
-            kinds, step = self._measuring_kinds(), self.next_step()
-            if step is Step.MEASURE_CUT:
-                kinds = [kind for kind in self._usable_kinds() if kind.name == trials.CUT]
-            if step not in (Step.MEASURE_CUT, Step.MEASURE) or kinds[0].is_parallel is not is_parallel:
+            kinds = self._measuring_kinds()
+            if self.next_step() is not Step.MEASURE or kinds[0].is_parallel is not is_parallel:
                 return None
             return min(
                 kinds,
@@ -373,21 +364,10 @@ class Recheck:
             finding.state = "passes" if failure.state == "fixed" else "not-reproduced"
             finding.why = ()
         if kind is not None:
-            by_kind = failure.by_kind | {kind.name: failure.of_kind(kind.name).after_clean()}
-            self.update_record(evidence=failure.evidence.after_clean(), by_kind=by_kind)
+            failure = failure.after_clean(kind.name)
             if finding.state in FAILING:
-                self._end_clean_streak(None)
-
-    def _end_clean_streak(self, failed: Kind | None) -> None:
-        """Count the clean trials as misses of a bug that was there, and a trial of this kind as a reproduction."""
-        failure, name = self.failure, failed.name if failed else None
-        by_kind = {
-            other: failure.of_kind(other).after_sighting(is_trial=other == name)
-            for other in filter(None, (*failure.by_kind, name))
-        }
-        self.update_record(
-            evidence=failure.evidence.after_sighting(is_trial=failed is not None), by_kind=by_kind
-        )
+                failure = failure.after_sighting()
+            finding.saved = self.saved._replace(failure=failure)
 
     def record_sighting(self, result: Result, signature: str, kind: Kind | None = None) -> None:
         """Record that a run shows this failure; with a kind, it counts as a trial."""
@@ -413,7 +393,7 @@ class Recheck:
         self.update_record(signature=signature, version=VERSION, code=self._code, failing_code=self._code)
         if self.failure.check != failure.check:  # an old record has got its signature
             self._plan_trials()
-        self._end_clean_streak(kind)
+        finding.saved = self.saved._replace(failure=self.failure.after_sighting(kind.name if kind else None))
 
     def conclude(self, day: str) -> None:
         """Mark the failure as fixed on this day if the evidence is sufficient. Called at the end of the nightly run."""

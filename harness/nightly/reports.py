@@ -288,6 +288,11 @@ def short_story(finding: Finding, lines_max: int = STORY_LINES) -> list[str]:
 
 def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
     """Yield each command to run or file to open for a finding, with a description of what it does."""
+    if finding.shrink_command:
+        yield (
+            finding.shrink_command,
+            "shrinks and measures the failure. Run it before your fix, to keep `confirm` short.",
+        )
     if finding.saved is not None:
         yield (
             shell_command("splitbrain", "replay", str(from_here(finding.saved.directory))),
@@ -297,8 +302,6 @@ def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
             shell_command("splitbrain", "confirm", str(from_here(finding.saved.directory))),
             "tests your fix, and records the result.",
         )
-    if finding.shrink_command:
-        yield finding.shrink_command, "shrinks the saved failure, which is not fully shrunk yet."
     if finding.command:
         yield finding.command, "reruns the seed that found the failure, and needs no saved files."
     if finding.run_dir is not None:

@@ -47,7 +47,7 @@ def fresh_seeds(
     """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
     A suite gets at most `runs_max`. It cannot pass without a seed, so it gets its first even after `until_s`, and even
-    while a basic check is missing.
+    while a basic check is missing, or a failure is unfinished.
     """
     seeds = {campaign: _seeds(campaign, seed, runs_max, backlog) for campaign in campaigns}
     runs_started: Counter[str] = Counter()
@@ -57,7 +57,8 @@ def fresh_seeds(
 
     def wants_run(campaign: SuiteCampaign) -> bool:
         runs = runs_started[campaign.suite.name]
-        is_over = (time.monotonic() >= until_s or campaign.missing_checks) and not needs_run(campaign)
+        has_other_work = campaign.missing_checks or campaign.waits_for_failure
+        is_over = (time.monotonic() >= until_s or has_other_work) and not needs_run(campaign)
         return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:

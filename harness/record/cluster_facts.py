@@ -23,7 +23,7 @@ class Cut(msgspec.Struct, frozen=True):
 
     Attributes:
         end_ms: when its load ends.
-        same_until_s: both runs had the same history before this time, by which the failures of the load were proved.
+        same_until_s: both runs had the same history before this time, by which the failures had happened.
         events_sha256: the digest of its run's events.
     """
 

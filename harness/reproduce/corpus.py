@@ -58,7 +58,7 @@ from splitbrain.harness.record.files import (
 from splitbrain.harness.record.own_files import without_own_files
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.reproduce.forms import Form, FormName, FormState
-from splitbrain.harness.shrink import cut
+from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature
 
@@ -112,8 +112,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
             in releases up to 0.8.0.
         is_tried_without_faults: its plans have run without their faults; `circumstances` has the result.
         former_signature: the signature that an earlier release gave it, if that was another.
-        cut_s: how much of a long load it needs to show (`harness.shrink.cut`), which sizes its trials; 0 if that is
-            not known, as up to release 0.10.0.
+        cut_s: only from release 0.11.0: the length to which its first plan was cut.
     """
 
     suite: str
@@ -171,6 +170,21 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     def of_kind(self, name: str) -> Evidence:
         """Return the counts of one kind of trial."""
         return self.by_kind.get(name) or Evidence()
+
+    def after_clean(self, kind: str) -> FailureRecord:
+        """Count a trial of this kind that did not show the failure."""
+        by_kind = self.by_kind | {kind: self.of_kind(kind).after_clean()}
+        return replace(self, evidence=self.evidence.after_clean(), by_kind=by_kind)
+
+    def after_sighting(self, kind: str | None = None) -> FailureRecord:
+        """Count the clean trials as misses of a bug that was there, and a trial of this kind as a reproduction."""
+        by_kind = {
+            name: self.of_kind(name).after_sighting(is_trial=name == kind)
+            for name in filter(None, (*self.by_kind, kind))
+        }
+        return replace(
+            self, evidence=self.evidence.after_sighting(is_trial=kind is not None), by_kind=by_kind
+        )
 
     def with_confirmation(self, name: str, other: FailureRecord) -> FailureRecord:
         """Include the record that `confirm` left. A later sighting wins, unless other code was shown to be fixed."""
@@ -301,6 +315,29 @@ class Saved(NamedTuple):
         moved = [FormName.REAL] if kind.is_traced else [] if kind.has_virtual_time else [FormName.EXACT]
         return [self.form(name) for name in FormName if name in moved or self.plan_of(name)]
 
+    @property
+    def ranked_forms(self) -> list[Form]:
+        """The forms that have a plan, the best first. Every command takes the first of these that fails.
+
+        That is the smallest plan which is known to fail. But one on virtual time precedes all on real time, since it
+        needs only one try. The original comes last: if it were the best, it would be `plan.json` too.
+        """
+
+        def rank(form: Form) -> tuple[bool, bool, int]:
+            assert form.plan is not None, "only forms with a plan are ranked"
+            return form.name is not FormName.EXACT, form.name is FormName.ORIGINAL, edits.size(form.plan)
+
+        ranked: list[Form] = []
+        for form in sorted((form for form in self.forms if form.plan is not None), key=rank):
+            if all(form.plan != better.plan for better in ranked):
+                ranked.append(form)
+        return ranked
+
+    @property
+    def is_shrunk(self) -> bool:
+        """Whether no search is due for the form that commands start from."""
+        return self.ranked_forms[0].state is not FormState.UNSHRUNK
+
     def form(self, name: FormName) -> Form:
         plan = self.plan_of(name)
         story_file = self.directory / _STORY_FILES[name] if name in _STORY_FILES else None
@@ -315,13 +352,6 @@ class Saved(NamedTuple):
         return self.other_plans.get(FormName.ORIGINAL, self.plan)
 
     @property
-    def cut_plan(self) -> Plan:
-        """`first_plan` without the end that the failure does not need; all of it, if that is not known."""
-        if self.failure.cut_s <= 0:
-            return self.first_plan
-        return cut.at(self.first_plan, round(1000 * self.failure.cut_s))
-
-    @property
     def needed_load_s(self) -> float:
         """How long a load is known to be enough for it; 0 if runs are simulated, or a test decides when they end.
 
@@ -330,7 +360,7 @@ class Saved(NamedTuple):
         config = self.plan.config
         if config.cluster_kind.is_simulated or config.scenario is not None:
             return 0.0
-        return min(config.time_limit_s, self.failure.cut_s or config.time_limit_s)
+        return config.time_limit_s
 
     @property
     def repeatable_plan(self) -> Plan:

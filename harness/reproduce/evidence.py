@@ -31,6 +31,11 @@ RATE_MIN = {True: 0.01, False: 0.05}
 #: Simulated trials are cheap, and their rate moves when the code changes; so never trust fewer than these.
 SIMULATED_TRIALS_MIN = 100
 CAP_FACTOR = 6
+# The keys of these tables say whether runs are deterministic: True for the simulator, False for real servers.
+#: The rate is measured until the failure has shown this many times...
+MEASURED_TIMES = {True: 10, False: 5}
+#: ...and for at most this many seconds in each command.
+MEASURE_S = {True: 10.0, False: 300.0}
 
 
 class Evidence(msgspec.Struct, frozen=True):

@@ -2,12 +2,10 @@
 
 Rules
     1. The next step depends only on the forms' states. So an interrupted nightly run loses at most its current step.
-    2. If its plan was cut, the rate of that is measured first. Shrinking leaves this rate valid, and without any, a fix
-       would need many more trials.
-    3. A real cluster's failure is first moved to virtual time, where every later step is cheaper.
-    4. Shrinking may show that it needs no faults. Otherwise it is then tried without them. The rate of the best plan is
+    2. A real cluster's failure is first moved to virtual time, where every later step is cheaper.
+    3. Shrinking may show that it needs no faults. Otherwise it is then tried without them. The rate of the best plan is
        measured after shrinking, which changes it.
-    5. A virtual cluster's failure is moved to a real cluster last, since the result decides nothing.
+    4. A virtual cluster's failure is moved to a real cluster last, since the result decides nothing.
 
     UNTRIED --move--> UNSHRUNK --shrink--> SHRUNK        a new plan makes a form UNSHRUNK again
                                --shrink--> REPRODUCED    if a full search never showed the failure
@@ -67,7 +65,6 @@ class Form(NamedTuple):
 class Step(enum.Enum):
     """The work on a failure that has shown, in its order."""
 
-    MEASURE_CUT = enum.auto()
     MOVE_TO_VIRTUAL_TIME = enum.auto()
     SHRINK_EXACT = enum.auto()
     SHRINK_BEST = enum.auto()
@@ -75,13 +72,10 @@ class Step(enum.Enum):
     MOVE_TO_REAL_CLUSTER = enum.auto()
 
 
-def next_step(
-    forms: Iterable[Form], postponed: Collection[Step], *, is_measured: bool, has_unmeasured_cut: bool = False
-) -> Step | None:
+def next_step(forms: Iterable[Form], postponed: Collection[Step], *, is_measured: bool) -> Step | None:
     """Return the first step that is due, except for those that have had their time in this nightly run."""
     states = {form.name: form.state for form in forms if form.plan or form.state is FormState.UNTRIED}
     is_due = {
-        Step.MEASURE_CUT: has_unmeasured_cut and not is_measured,
         Step.MOVE_TO_VIRTUAL_TIME: states.get(FormName.EXACT) is FormState.UNTRIED,
         Step.SHRINK_EXACT: states.get(FormName.EXACT) is FormState.UNSHRUNK,
         Step.SHRINK_BEST: states.get(FormName.BEST) is FormState.UNSHRUNK,

@@ -10,6 +10,7 @@ from splitbrain.harness.record import divergence, files
 from splitbrain.harness.record.cluster_facts import Cut, Facts
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.record.results import find_results
+from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.replay import Replay
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects.environment import environment_of
@@ -39,7 +40,10 @@ class Original:
             self._facts = results.facts if (results := find_results(source)) else Facts()
         elif replay.saved is not None and replay.plan.config.repeatability != "statistical":
             failure = replay.saved.failure
-            self.sha256 = failure.events_sha256 if source.is_dir() or source.name == files.PLAN else ""
+            is_recorded = replay.form is not FormName.RECURRENCE and (
+                source.is_dir() or source.name == files.PLAN
+            )
+            self.sha256 = failure.events_sha256 if is_recorded else ""
             self._facts = Facts(programs=failure.programs, environment=failure.environment)
 
     def compare(self, replayed: Execution) -> None:

@@ -70,6 +70,7 @@ class Replay:
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
         is_run: the source is a run directory.
+        form: that of a saved failure which the first try runs.
         cut: the cut of that run, if the replay uses it.
         saved: the failure to look for; with None any failure counts.
         tries_max: the requested number of tries, or else the default for this source.
@@ -103,6 +104,11 @@ class Replay:
         else:
             plan, self.saved = _read_plan(source, saved)
 
+        self.form = FormName.BEST
+        if self.saved is not None and source.is_dir() and not self.is_run:
+            best = next(form for form in self.saved.ranked_forms if form.name is not FormName.EXACT)
+            self.form, plan = best.name, trials.for_replay(best.plan or plan)
+
         # Apply the user's changes to the first plan, and to those that later tries may take.
         plan = _with_options(_on_hosts(plan, hosts), system_options, image)
         if self.saved is not None:
@@ -112,7 +118,7 @@ class Replay:
             )
             if is_exact_form and exact is not None:
                 plan = _with_options(exact, system_options, exact_form.config_of(plan.config).image)
-                self.saved = self.saved.with_plan(FormName.EXACT, plan)
+                self.saved, self.form = self.saved.with_plan(FormName.EXACT, plan), FormName.EXACT
         self._group = "exact" if is_exact_form else "saved"
         self._unfired: list[str] | None = None
         self.notes: list[str] = []

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import Protocol, runtime_checkable
 
 from splitbrain.harness.record.recorder import Recorder
 
 SILENT_WAIT_S = 2.0
+
+_show_position: ContextVar[Callable[[str], None] | None] = ContextVar("show_position", default=None)
 
 
 class Progress(Protocol):
@@ -32,6 +35,22 @@ class Announcer(Protocol):
 
     def announce(self, message: str) -> None:
         """Show a line at once."""
+
+
+@contextlib.contextmanager
+def positions_to(show: Callable[[str], None]) -> Iterator[None]:
+    """Let each run of unmodified servers in this block say how far it is, such as "at 34 of 227 s"."""
+    token = _show_position.set(show)
+    try:
+        yield
+    finally:
+        _show_position.reset(token)
+
+
+def report_position(now_s: float, limit_s: float) -> None:
+    """Give a run's own time to the receiver of `positions_to`, if there is one."""
+    if (show := _show_position.get()) is not None:
+        show(f"at {now_s:.0f} of {limit_s:.0f} s" if now_s <= limit_s else "checking the recovery")
 
 
 @contextlib.contextmanager

@@ -54,7 +54,7 @@ from splitbrain.harness.run.load import LoadSource, PlannedLoad
 from splitbrain.harness.run.majorities import probe_majorities
 from splitbrain.harness.run.node_probe import NodeProbe
 from splitbrain.harness.run.opening import Opening
-from splitbrain.harness.run.progress import Announcer, Progress, waiting
+from splitbrain.harness.run.progress import Announcer, Progress, report_position, waiting
 from splitbrain.harness.run.quorum_facts import quorum_facts
 from splitbrain.harness.run.recovery import FAILED_RUN_READS_S, FinalPhase, check_liveness, wait_under_load
 from splitbrain.harness.run.work_limit import WorkLimit
@@ -242,6 +242,8 @@ class _Runner:
         while True:
             active = self._injector.in_force()
             self._progress.update(self._cluster.now_ns() / 1e9, self._run.recorder, active)
+            if not self._plan.config.cluster_kind.is_simulated:
+                report_position(self._cluster.now_ns() / 1e9, self._plan.config.time_limit_s)
             await asyncio.sleep(PROGRESS_INTERVAL_S)
 
     # -- the load and the faults

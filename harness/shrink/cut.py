@@ -1,42 +1,92 @@
-"""Cuts a plan soon after its failure. That needs no search, so it comes before any other run of the plan.
+"""Shortens a long plan to the time around its failure. Healing, settling and the final reads stay.
 
-For example, a read at 5.6 s proves a lost update, in a load of 227 s:
+Suppose that an element is added at 131 s of a load of 250 s, and that only a final read shows its loss:
 
-    0 s       5.6 s    8 s                                227 s
-    |-- load and faults |-- more load and faults ---------| heal, settle, final reads      the whole plan
-    |-- load and faults | heal, settle, final reads                                        the cut plan
+    0 s                  131 s                    250 s
+    |-- load and faults ---+----------------------| final reads     the whole plan
+    |-- load and faults ---+-| final reads                          `ends_ms` gives this *cut*
+                        |--+-| final reads                          and `starts_ms` this window
 
-On virtual time, the second run of a failure tries the cut (`harness.subjects.exactness`). If that shows every failure
-again, the first run's results record it (`Facts.cut`), and all later work on that run starts from `of_run`. If not,
-they have no cut, and the plan stays whole. A failure that only the final reads show is proved at the very end, so it
-gives no time at which to cut.
-
-Runs on real time stop at their violation anyway, and the simulator's shrinker cuts at the very event.
+These are the first steps of the search on unmodified servers (`harness.shrink.real_nodes`). On virtual time, a run is
+the same up to its cut. So the second run of a failure (`harness.subjects.exactness`) takes the first step at no cost,
+and if the failure recurs, the results record that (`Facts.cut`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from splitbrain.checkers import History, Op
+from splitbrain.checkers.history import paired_places
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.cluster_facts import Cut
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.performed import final_of_used_keys
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.shrink import edits
+from splitbrain.harness.verdict.final_state import load_end_of
 
-SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # a run with other timing may reach the failure later
+#: A run with other timing may reach the failure later. So a cut leaves a share of the time before it, and a second.
+SLACK_SHARE, SLACK_SHARE_MS_MAX, SLACK_MS = 0.25, 4_000, 1_000
 LENGTH_SHARE_MAX = 0.9  # a cut that keeps a larger fraction of the load is not worth a run
+#: A cut that saves less of the load hardly shortens a run, with its start and its final reads.
+SAVED_MS_MIN = 10_000
+WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)  # how much to keep before or after an operation
+
+
+class Span(NamedTuple):
+    """The part of the load in which a failure happened.
+
+    Attributes:
+        is_proved: the failure had shown by `last_ns`. If only the final reads show it, a later fault may be its cause.
+    """
+
+    first_ns: int
+    last_ns: int
+    is_proved: bool
+
+
+def span_of(failure: Failure, plan: Plan, history: Sequence[Op], final_index: int | None) -> Span:
+    """Return the time of a failure, or if it showed after the load, that of the load's operations which it names."""
+    first_final = load_end_of(history, plan.config, final_index).first_index
+    named = [index for index in (*failure.operations, failure.update) if index is not None]
+    if failure.time_ns < edits.limit_ms(plan) * 1_000_000 and all(index < first_final for index in named):
+        return Span(failure.time_ns, failure.time_ns, is_proved=True)
+    of_load = [index for index in named if index < first_final]
+    if not of_load:  # it may be any
+        last_us = max((op.at_us for op in plan.ops), default=0)
+        return Span(0, last_us * 1000, is_proved=False)
+    completions = dict(paired_places(History(history)))
+    last = max(completions.get(index) or index for index in of_load)
+    return Span(history[min(of_load)].time_ns, history[last].time_ns, is_proved=False)
+
+
+def ends_ms(plan: Plan, span: Span) -> list[int]:
+    """Return the times at which the load may end, the likeliest first."""
+    ends = [end_ms_after(span.last_ns)]
+    if not span.is_proved:
+        ends += [span.first_ns // 1_000_000 + window_ms for window_ms in WINDOWS_MS]
+    return [end_ms for end_ms in ends if end_ms < LENGTH_SHARE_MAX * edits.limit_ms(plan)]
+
+
+def starts_ms(span: Span) -> list[int]:
+    """Return the times at which the load may start, the latest first."""
+    starts = (span.first_ns // 1_000_000 - window_ms for window_ms in WINDOWS_MS)
+    return [start_ms for start_ms in starts if start_ms > SLACK_MS]
 
 
 def end_ms_after(failure_ns: int) -> int:
-    """Return when the load can end, if a failure is proved at this time.
+    """Return when the load can end, if a failure happened at this time.
 
-    >>> end_ms_after(5_600_000_000)
-    8000
+    >>> end_ms_after(5_600_000_000), end_ms_after(131_000_000_000)
+    (8000, 136000)
     """
-    return round(failure_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
+    failure_ms = failure_ns / 1_000_000
+    return round(failure_ms + min(SLACK_SHARE * failure_ms, SLACK_SHARE_MS_MAX)) + SLACK_MS
 
 
 def at(plan: Plan, end_ms: int) -> Plan:

@@ -33,13 +33,12 @@ from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import rerun
 from splitbrain.harness.shrink import counterexample, cut, edits
-from splitbrain.harness.shrink.cut import LENGTH_SHARE_MAX, SLACK_MS
+from splitbrain.harness.shrink.cut import LENGTH_SHARE_MAX
 from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
 from splitbrain.nemesis.plan.faults import Hold
 
-# How much to keep before the violation, or after the last operation.
-WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
+LONG_MS = 30_000  # a longer plan is first shortened to the time around its failure
 SIZE_SHARE_MAX = 0.75  # a `counterexample` candidate that keeps more of the steps is not worth an attempt
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
 
@@ -194,12 +193,14 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def _all_passes(self) -> bool:
         """Run the passes, and return whether any succeeded. Most of them wait until some rerun has failed."""
-        if (self._has_reproduced and self._holds()) or self._counterexample() or self._cut_after_violation():
+        if edits.limit_ms(self.best) > LONG_MS and (self._cut_end() or self._cut_start()):
+            return True
+        if (self._has_reproduced and self._holds()) or self._counterexample() or self._cut_end():
             return True
         if not self._has_reproduced:
             self.stage = "original plan"
             return self.consider(self.best)
-        if self._cut_after_last_op() or self._cut_start():  # they make every later attempt cheaper
+        if self._cut_start():  # it makes every later attempt cheaper
             return True
         passes = (self._faults, self._operations, self._final_reads, self._gaps, self._simplify)
         successes = [shrink_pass() for shrink_pass in passes]  # a list, so that every pass runs
@@ -215,32 +216,22 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
                 return True
         return False
 
-    def _cut_after_violation(self) -> bool:
-        self.stage = "truncate after the violation"
-        limit_ms = cut.end_ms_after(self.best_run.violation.time_ns)
-        return limit_ms < LENGTH_SHARE_MAX * edits.limit_ms(self.best) and self.consider(
-            cut.at(self.best, limit_ms)
-        )
+    def _span(self) -> cut.Span:
+        run = self.best_run
+        final_index = run.results.final_index if run.results is not None else None
+        # A stored failure names the operations that prove it; a quick check of the history may not.
+        stored = (run.results.failures or ()) if run.results is not None else ()
+        failure = next((other for other in stored if other == run.violation), run.violation)
+        return cut.span_of(failure, self.best, run.ops, final_index)
 
-    def _cut_after_last_op(self) -> bool:
-        """Cut off the faults that come long after the last operation.
-
-        If a final read failed, the violation is at the very end, although the damage may have been done much earlier.
-        """
+    def _cut_end(self) -> bool:
         self.stage = "remove the end of the run"
         plan = self.best
-        last_ms = max((op.at_us // edits.US_PER_MS for op in plan.ops), default=0)
-        ends_ms = (last_ms + window for window in WINDOWS_MS)
-        return self.consider_first(
-            edits.clipped(plan, end_ms)
-            for end_ms in ends_ms
-            if end_ms < LENGTH_SHARE_MAX * edits.limit_ms(plan)
-        )
+        return self.consider_first(cut.at(plan, end_ms) for end_ms in cut.ends_ms(plan, self._span()))
 
     def _cut_start(self) -> bool:
         self.stage = "remove the start of the run"
-        cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in WINDOWS_MS)
-        candidates = (edits.cut_off_start(self.best, cut_ms) for cut_ms in cuts_ms if cut_ms > SLACK_MS)
+        candidates = (edits.cut_off_start(self.best, start_ms) for start_ms in cut.starts_ms(self._span()))
         return self.consider_first(
             candidate for candidate in candidates if candidate.ops or not self.best.ops
         )

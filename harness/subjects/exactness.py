@@ -14,8 +14,9 @@ import contextlib
 
 from msgspec.structs import asdict, replace
 
+from splitbrain.checkers import read_history
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import divergence
+from splitbrain.harness.record import divergence, files
 from splitbrain.harness.record.cluster_facts import Cut
 from splitbrain.harness.record.performed import read_performance
 from splitbrain.harness.run.execute import Execution
@@ -24,10 +25,6 @@ from splitbrain.harness.shrink import cut, edits
 from splitbrain.harness.subjects.environment import environment_of
 from splitbrain.harness.verdict.disk import has_strict_only_loss
 from splitbrain.harness.verdict.signature import signatures
-
-SAVED_MS_MIN = (
-    10_000  # a cut that saves less of the load hardly shortens a run, with its start and its final reads
-)
 
 
 def check(first: Execution, run: Execute | None = None, *, equals_original: bool = False) -> Execution:
@@ -50,20 +47,24 @@ def check(first: Execution, run: Execute | None = None, *, equals_original: bool
 
 
 def _repeating_cut(first: Execution, run: Execute | None) -> Cut | None:
-    """Run the plan cut after the last failure of its load. Return that cut, if it repeats the first run."""
+    """Run the plan cut after its failures have happened. Return that cut, if it repeats the first run."""
     plan = first.plan
     if plan.config.scenario is not None:  # the user's test decides when its run ends
         return None
     load_ms = read_performance(first.run_dir).stopped_ms or edits.limit_ms(plan)
-    times_ns = [failure.time_ns for failure in first.results.failures or ()]
-    proved_ns = max((time_ns for time_ns in times_ns if time_ns < load_ms * 1_000_000), default=None)
-    if proved_ns is None:
-        return None
-    end_ms = cut.end_ms_after(proved_ns)
-    if end_ms > min(cut.LENGTH_SHARE_MAX * load_ms, load_ms - SAVED_MS_MIN):
+    history = read_history(first.run_dir / files.HISTORY).lines
+    spans = [
+        cut.span_of(failure, edits.with_limit_ms(plan, load_ms), history, first.results.final_index)
+        for failure in first.results.failures or ()
+    ]
+    # A failure of the final reads is often a consequence of one that had shown before.
+    proved = [span for span in spans if span.is_proved]
+    last_ns = max((span.last_ns for span in proved or spans), default=load_ms * 1_000_000)
+    end_ms = cut.end_ms_after(last_ns)
+    if end_ms > min(cut.LENGTH_SHARE_MAX * load_ms, load_ms - cut.SAVED_MS_MIN):
         return None
 
-    same_until_s = (proved_ns // 1_000_000 + 1) / 1000
+    same_until_s = (last_ns // 1_000_000 + 1) / 1000
     # A cluster that does not start is reported when the whole plan is tried.
     with contextlib.suppress(SetupError), rerun(cut.at(plan, end_ms), run=run) as attempt:
         second = attempt.execution

@@ -25,7 +25,7 @@ from splitbrain.harness.report.timeline.cluster import ClusterTimeline
 from splitbrain.harness.report.timeline.observer import ClusterObserver, logged_events, recorded_events
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import rerun
-from splitbrain.harness.shrink import cut, edits, simulated
+from splitbrain.harness.shrink import cut, simulated
 from splitbrain.harness.shrink.attempt import try_candidate
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.real_nodes import FailingRun, RealNodeShrinker
@@ -79,11 +79,7 @@ def shrink(
     original = FailingRun.find(plan, history, results, like, run_dir=stored.run_dir)
     if original is None:
         return None
-    if (shorter := cut.of_run(plan, stored.run_dir)) is not plan:
-        plan = shorter
-        # The cut plan has other final reads, so a failure among those needs a run of its own.
-        if original.violation.time_ns > edits.limit_ms(plan) * 1_000_000:
-            return _after_replay(plan, seconds, stored, wanted)
+    plan = cut.of_run(plan, stored.run_dir)
     positions = read_performance(stored.run_dir).positions
     if plan.is_recording:  # it has the invocations in their order
         positions = dict(zip(sorted(positions), range(len(plan.ops)), strict=False))

@@ -12,15 +12,18 @@ LEASE_S = 6.0
 class State:
     """Each key has a list of the values that were added to it."""
 
-    def __init__(self, forgets_at_s, stalls_at_s, has_lease):
+    def __init__(self, forgets_at_s, stalls_at_s, has_lease, drops_after_pause):
         self.values, self.started_s, self.renewed_s = {}, time.monotonic(), time.monotonic()
         self.forgets_at_s, self.stalls_at_s, self.has_lease = forgets_at_s, stalls_at_s, has_lease
+        self.drops_after_pause = drops_after_pause
 
     def respond(self, command, key, value=None):
         now_s = time.monotonic()
         if self.has_lease and now_s > self.renewed_s + LEASE_S:
             self.values = {key: [-999]}  # a loss would hide behind the updates that have timed out meanwhile
-        self.renewed_s = now_s
+        was_paused, self.renewed_s = now_s > self.renewed_s + 2.5, now_s
+        if self.drops_after_pause and was_paused and command == "add":
+            return None
         if self.forgets_at_s and now_s > self.started_s + self.forgets_at_s:
             self.values, self.forgets_at_s = {}, 0
         if command == "get":
@@ -51,7 +54,7 @@ import splitbrain  # noqa: E402 - a node needs only the lines above
 
 class Store(splitbrain.System):
     port, node_count, failover_s, restart_s = PORT, 1, 0.0, 0.1
-    forgets_at_s, stalls_at_s, has_lease = 0.0, 0.0, 0
+    forgets_at_s, stalls_at_s, has_lease, drops_after_pause = 0.0, 0.0, 0, 0
 
     def start(self, node):
         return [
@@ -62,6 +65,7 @@ class Store(splitbrain.System):
             self.forgets_at_s,
             self.stalls_at_s,
             self.has_lease,
+            self.drops_after_pause,
         ]
 
     def connect(self, node, timeout_s):

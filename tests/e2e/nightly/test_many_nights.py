@@ -66,7 +66,7 @@ class Project:
 
     def __init__(self, folder, patch):
         self.folder, self.bugs, self.accepted = folder, set(), {}
-        self.moves, self.nights, self.now_s = 0, 0, 0.0
+        self.moves, self.nights, self.now_s, self.runs = 0, 0, 0.0, 1
         self.cluster, self.has_basic_checks = "virtual", False
         self.other_checks, self.shows = [], lambda _bug, _task: True
         self.timing, self.options = lambda _task: Circumstance.AFTER_FAULT, ""
@@ -114,7 +114,7 @@ class Project:
             file.unlink()
         (self.folder / f"db{self.moves}.py").write_text(ADAPTER.format(f"Db{self.moves}"))
         lines = [
-            "runs = 1",
+            f"runs = {self.runs}",
             f"[suites.s{self.moves}]",
             f"renamed_from = {[f's{number}' for number in range(self.moves)]}",
             f"system = 'db{self.moves}.py:Db{self.moves}'",
@@ -558,3 +558,18 @@ def test_a_confirm_that_is_interrupted_at_once_says_that_no_trial_has_ended(proj
     project.night()
     (finding,) = night.confirm(project._start(cancelled_at=1), project.records(), 1, Mock()).findings
     assert finding.status.startswith("no trial has ended yet")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_complete", [True, False])
+def test_a_suite_gets_further_seeds_only_once_its_failure_is_shrunk(project, monkeypatch, is_complete):
+    def shrink(_subject, *args):
+        reduction = project._shrink(*args)
+        reduction.search.is_complete = is_complete
+        return reduction
+
+    monkeypatch.setattr(ClusterSubject, "shrink", shrink)
+    project.bugs, project.runs = {"panic"}, 3
+    result = project.night(budget="100s")
+    assert result.campaigns[0].tally.seeds == (3 if is_complete else 1)
+    assert ("Run it before your fix" in reports.markdown(result)) is not is_complete

@@ -30,19 +30,17 @@ def recheck_of(cluster, best_s, record=RECORD):
 
 
 @pytest.mark.parametrize(
-    ("cluster", "cut_s", "best_s", "expected"),
+    ("cluster", "best_s", "expected"),
     [
-        pytest.param("virtual", 8, 200, {"seeds": 3, "the first 24 s of seeds": 27}, id="an early cut"),
-        pytest.param("virtual", 109, 109, {"seeds": 30}, id="a late cut"),
-        pytest.param("virtual", 109, 9, {"seeds": 3, "the first 27 s of seeds": 27}, id="a late cut, shrunk"),
-        pytest.param("virtual", 0, 1, {"seeds": 3, "the first 20 s of seeds": 27}, id="a very short plan"),
-        pytest.param("virtual", 0, 200, {"seeds": 30}, id="only the final reads fail"),
-        pytest.param("local", 0, 7, {"seeds": 3, "the first 21 s of seeds": 8}, id="real time"),
-        pytest.param("sim", 0, 7, {"seeds": 100}, id="the simulator"),
+        pytest.param("virtual", 109, {"seeds": 30}, id="a late cut"),
+        pytest.param("virtual", 9, {"seeds": 3, "the first 27 s of seeds": 27}, id="a short plan"),
+        pytest.param("virtual", 1, {"seeds": 3, "the first 20 s of seeds": 27}, id="a very short plan"),
+        pytest.param("local", 7, {"seeds": 3, "the first 21 s of seeds": 8}, id="real time"),
+        pytest.param("sim", 7, {"seeds": 100}, id="the simulator"),
     ],
 )
-def test_new_seeds_are_sized_by_the_load_that_the_failure_needs(cluster, cut_s, best_s, expected):
-    finding = recheck_of(cluster, best_s, replace(RECORD, cut_s=cut_s)).finding
+def test_new_seeds_are_sized_by_the_load_that_the_failure_needs(cluster, best_s, expected):
+    finding = recheck_of(cluster, best_s).finding
     seeds = {kind.name: finding.quotas[kind.name] for kind in finding.kinds if kind.group == "suite"}
     assert seeds == expected
 
@@ -77,3 +75,27 @@ def test_a_short_seed_keeps_its_first_fault_and_is_no_replay(cluster):
     assert plan.faults[0] == task.draw().faults[0]
     assert plan.config.time_limit_s < 50
     assert not plan.is_replay
+
+
+@pytest.mark.parametrize(("best_s", "has_trials"), [(8, False), (195, True)])
+def test_a_much_longer_first_plan_runs_only_once(best_s, has_trials):
+    kinds = recheck_of("virtual", best_s).finding.kinds
+    assert ("first plan" in [kind.name for kind in kinds]) is has_trials
+
+
+@pytest.mark.parametrize(
+    ("lengths_s", "order"),
+    [
+        ({"best": 20, "original": 200, "recurrence": 50}, "best recurrence original"),
+        ({"best": 200, "original": 200, "recurrence": 50}, "recurrence best"),
+        ({"best": 50, "original": 20, "exact": 100}, "exact best original"),
+    ],
+)
+def test_trials_start_from_the_best_plan(lengths_s, order):
+    whole = draw(Config(cluster="local", time_limit_s=200, rate_hz=1, faults=()), 1)
+    plans = {FormName(name): cut.at(whole, 1000 * length_s) for name, length_s in lengths_s.items()}
+    saved = corpus.Saved(Path("a"), RECORD, plans.pop(FormName.BEST), plans)
+    assert [form.name for form in saved.ranked_forms] == order.split()
+    assert [kind.plan for kind in trials.kinds_of(saved) if kind.plan] == [
+        form.plan for form in saved.ranked_forms
+    ]

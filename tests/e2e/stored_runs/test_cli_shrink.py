@@ -17,6 +17,7 @@ from splitbrain.harness.record.results import read_run
 from splitbrain.harness.reproduce import corpus, improvement, trials
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.reproduce.forms import FormName, FormState
+from splitbrain.harness.shrink.driver import Shrinker
 from splitbrain.harness.subjects import single_run
 from tests.tiers import stale_read_run
 
@@ -129,34 +130,69 @@ def test_a_folder_that_cannot_be_written_keeps_its_plan(cli, failing, tmp_path, 
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("saved_rate", "is_replaced"), [(Evidence(4, 10), True), (Evidence(9, 10), False)])
-def test_a_saved_failure_gets_the_shrunk_plan_unless_that_fails_less_often(
-    cli, failing, tmp_path, monkeypatch, limit_shrinking, saved_rate, is_replaced
+@pytest.mark.parametrize("interrupted_trial", [None, 4])
+def test_a_saved_failure_gets_the_shrunk_plan_and_its_rate(
+    cli, failing, tmp_path, monkeypatch, limit_shrinking, interrupted_trial
 ):
     cwd, run = failing
     limit_shrinking(attempts=3)
-    # Every other trial of the shrunk plan fails.
-    results = itertools.cycle([False, True])
-    monkeypatch.setattr(improvement, "_shows", lambda *_: next(results))
-    record = corpus.FailureRecord(
-        suite="s", signature=run["signature"], since="", found_by="", version=corpus.VERSION,
-        by_kind={trials.BEST: saved_rate}, needs_shrinking=True,
-    )  # fmt: skip
-    folder = corpus.save(
-        tmp_path / "failures", record, read_plan(cwd / run["run_dir"] / "plan.json")
-    ).directory
-    before = corpus.read(folder)
-    done = cli("shrink", folder, "--json", cwd=tmp_path)
-    after = corpus.read(folder)
-    assert done.json["saved"] is is_replaced
-    assert f"and the saved one in {saved_rate.reproduced} of 10 trials" in done.stderr
+    numbers = itertools.count(1)
+
+    def every_other_trial_fails(*_):
+        if (number := next(numbers)) == interrupted_trial:
+            raise KeyboardInterrupt
+        return number % 2 == 0
+
+    monkeypatch.setattr(improvement, "_shows", every_other_trial_fails)
+    before = save(tmp_path, run["signature"], read_plan(cwd / run["run_dir"] / "plan.json"))
+    assert cli("shrink", before.directory, "--json", cwd=tmp_path).json["saved"]
+    after = corpus.read(before.directory)
     assert after.first_plan == before.first_plan
-    if is_replaced:
-        assert len(after.plan.ops) < len(before.plan.ops)
-        assert after.failure.by_kind[trials.BEST] == Evidence(2, 5)
-        assert cli("replay", folder, "--json", cwd=tmp_path).json["outcome"] == "identical"
-    else:
-        assert after == before
+    assert len(after.plan.ops) < len(before.plan.ops)
+    assert after.failure.by_kind[trials.BEST] == (Evidence(1, 3) if interrupted_trial else Evidence(10, 20))
+    assert after.failure.by_kind["new plans"] == Evidence(0, 7)  # the bug was there, so they show no fix
+    assert cli("replay", before.directory, "--json", cwd=tmp_path).json["outcome"] == "identical"
+
+
+def save(project, signature, plan):
+    record = corpus.FailureRecord(
+        suite="s", signature=signature, since="", found_by="", version=corpus.VERSION,
+        by_kind={trials.BEST: Evidence(9, 10), "new plans": Evidence(clean=7)}, needs_shrinking=True,
+    )  # fmt: skip
+    return corpus.save(project / "failures", record, plan)
+
+
+@pytest.mark.integration
+def test_an_interrupted_search_is_kept(cli, failing, tmp_path, monkeypatch):
+    def interrupt_after_three_attempts(shrinker):
+        if shrinker.attempts >= 3:
+            raise KeyboardInterrupt
+        return 0.0
+
+    cwd, run = failing
+    monkeypatch.setattr(Shrinker, "spent", interrupt_after_three_attempts)
+    before = save(tmp_path, run["signature"], read_plan(cwd / run["run_dir"] / "plan.json"))
+    assert cli("shrink", before.directory, "--json", cwd=tmp_path).json["interrupted"]
+    after = corpus.read(before.directory)
+    assert len(after.plan.ops) < len(before.plan.ops)
+    assert not after.is_shrunk
+
+
+@pytest.mark.integration
+def test_a_search_goes_on_from_the_exact_form(cli, failing, tmp_path, monkeypatch, limit_shrinking):
+    cwd, run = failing
+    limit_shrinking(attempts=3)
+    monkeypatch.setattr(improvement, "_shows", lambda *_: True)
+    exact = read_plan(cwd / run["run_dir"] / "plan.json")
+    real = draw(trials.moved_config(exact.config, "local"), 1)
+    before = corpus.update(
+        save(tmp_path, run["signature"], real), FormName.EXACT, exact, "", FormState.UNSHRUNK
+    )
+    assert cli("shrink", before.directory, "--json", cwd=tmp_path).json["saved"]
+    after = corpus.read(before.directory)
+    assert len(after.plan_of(FormName.EXACT).ops) < len(exact.ops)
+    assert after.plan.ops == real.ops
+    assert after.failure.by_kind[trials.EXACT].reproduced == 10
 
 
 @pytest.mark.integration

@@ -5,16 +5,18 @@ import re
 import shutil
 import signal
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from splitbrain.harness.commands import sweep_display
 from splitbrain.harness.commands.progress import RunProgress
-from splitbrain.harness.nightly import examination, quotas, recheck
+from splitbrain.harness.nightly import context, examination, night, quotas, recheck, settings
 from splitbrain.harness.plan import read as read_plan
 from splitbrain.harness.record.results import read_results
-from splitbrain.harness.reproduce import corpus, improvement, replay, trials
+from splitbrain.harness.reproduce import corpus, replay, trials
 from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.run import runner
 from splitbrain.harness.shrink import cut
 from splitbrain.harness.verdict.signature import Signature
 from tests.support import timed_bugs
@@ -85,11 +87,20 @@ def test_a_failure_that_needs_time_survives_the_cut(cli, options, shows_at_s):
     assert timeline_in(done.stderr) == timeline_in((run_dir / "report.txt").read_text())
 
 
-def test_a_lost_write_that_only_the_final_reads_show_keeps_its_whole_plan(cli):
+def test_a_lost_write_that_only_the_final_reads_show_is_cut_too(cli):
     run_dir = failing_run(cli, "--workload", "set", "--system-option", "forgets_at_s=2", "--time-limit", 20)
     facts = read_results(run_dir).facts
-    assert facts.cut is None
+    assert facts.cut.end_ms < 5_000
     assert facts.is_exact
+
+
+def test_a_search_keeps_the_window_around_a_late_loss(cli, limit_shrinking):
+    limit_shrinking(attempts=1)
+    options = ("--workload", "set", "--system-option", "drops_after_pause=1", "--time-limit", 80, "--rate", 5)
+    Path("pause.json").write_text(json.dumps([PAUSE | {"start_ms": 50_000, "stop_ms": 53_000}]))
+    done = cli("shrink", failing_run(cli, *options, "--fault-plan", "pause.json"), "--json")
+    assert done.returncode == 1, done
+    assert read_plan(Path(done.json["run_dir"], "plan.json")).config.time_limit_s < 12
 
 
 def test_if_the_cut_plan_passes_the_whole_one_is_run_again(cli, monkeypatch):
@@ -153,8 +164,8 @@ def test_from_a_red_night_to_a_green_one(cli, inline_workers, monkeypatch):
     (folder,) = Path("failures").iterdir()
     saved = corpus.read(folder)
     assert saved.first_plan.config.time_limit_s == 40
-    assert saved.plan.config.time_limit_s == saved.failure.cut_s < 8
-    assert saved.failure.by_kind["cut plan"].reproduced == 2
+    assert saved.plan.config.time_limit_s < 8
+    assert saved.failure.by_kind[trials.BEST].reproduced == 2
     replayed = cli("replay", folder, "--json")
     assert replayed.json["outcome"] == "identical"
     assert timeline_in(replayed.stderr) == timeline_in(saved.story)
@@ -181,7 +192,6 @@ def test_from_a_red_night_to_a_green_one(cli, inline_workers, monkeypatch):
 def test_a_night_shrinks_from_the_cut_and_shrink_goes_on(cli, inline_workers, monkeypatch, limit_shrinking):
     monkeypatch.setattr(examination.real_cluster, "TRIES_MAX", 0)
     monkeypatch.setitem(recheck.MEASURED_TIMES, False, 1)
-    monkeypatch.setattr(improvement, "TRIALS_MIN", 2)
     limit_shrinking(attempts=1)
     suite_with(2)
     cli("nightly", "--seed", 1, "--jobs", 1)
@@ -196,5 +206,20 @@ def test_a_night_shrinks_from_the_cut_and_shrink_goes_on(cli, inline_workers, mo
     assert len(after.plan.ops) < len(before.plan.ops)
     assert after.first_plan == before.first_plan
     assert after.failure.by_kind[trials.BEST].reproduced > 0
-    assert after.failure.by_kind["cut plan"] == before.failure.by_kind["cut plan"]
     assert cli("replay", folder, "--json").json["outcome"] == "identical"
+
+
+def test_a_night_says_which_run_goes_on_and_how_far_it_is(monkeypatch):
+    lines = []
+
+    def run_and_poll(tasks, _workers, *, work, idle):
+        """Like a parent that wakes up whenever its worker has reported."""
+        report = runner.report_position
+        monkeypatch.setattr(runner, "report_position", lambda *times: (report(*times), idle()))
+        yield from map(work, tasks)
+
+    monkeypatch.setattr(context, "run_tasks", run_and_poll)
+    monkeypatch.setattr(context, "PROGRESS_EVERY_S", 0)
+    Path("splitbrain.toml").write_text(SETTINGS.replace("= 40", "= 3") + "basic_checks = false\nruns = 1")
+    night.run(settings.read(Path("splitbrain.toml")), 1, 1, Mock(show=lines.append))
+    assert any(re.search(r"seed \d+ of \w+ is at 2 of 3 s", line) for line in lines), lines

@@ -1,0 +1,58 @@
+"""A bug acts only in the first seconds of a long run, and the night saves a short plan, whatever the workload."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.nightly import examination, recheck
+from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.workloads import WORKLOADS
+from tests.support import brief_bugs
+
+LENGTH_S = 100
+SETTINGS = f"""
+cluster = "virtual"
+system = "db.py:Store"
+faults = []
+basic_checks = false
+runs = 1
+keep_going = true
+keys = 2
+concurrency = 3
+rate_hz = 12
+recovery_s = 0
+time_limit_s = {LENGTH_S}
+"""
+#: A lost write is no anomaly in these.
+HIDDEN_READS = ("long-fork", "causal", "causal-reverse")
+#: Its operations and its check are those of `register`, and it needs a system that can change its members.
+LEFT_OUT = ("membership",)
+
+
+@pytest.mark.parametrize(
+    "workload",
+    [
+        pytest.param(name, marks=pytest.mark.integration if name == "set" else pytest.mark.long)
+        for name in WORKLOADS
+        if name not in LEFT_OUT
+    ],
+)
+@pytest.mark.usefixtures("host_tracer", "inline_workers")
+def test_a_night_saves_less_than_a_tenth_of_the_plan(cli, tmp_path, monkeypatch, limit_shrinking, workload):
+    monkeypatch.setattr(examination.real_cluster, "TRIES_MAX", 0)
+    monkeypatch.setitem(recheck.MEASURED_TIMES, False, 0)
+    limit_shrinking(attempts=2)
+    monkeypatch.chdir(tmp_path)
+    shutil.copy(brief_bugs.__file__, "db.py")
+    defect = "hides" if workload in HIDDEN_READS else "drops"
+    Path("splitbrain.toml").write_text(
+        f'{SETTINGS}workload = "{workload}"\nsystem_options.defect = "{defect}"'
+    )
+    done = cli("nightly", "--seed", 1, "--jobs", 1)
+    assert done.returncode == 1, done
+    (folder,) = Path("failures").iterdir()
+    saved = corpus.read(folder)
+    assert saved.first_plan.config.time_limit_s == LENGTH_S
+    assert saved.plan.config.time_limit_s < LENGTH_S / 10, done
+    assert cli("replay", folder, "--json").json["outcome"] == "identical"
