@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 
@@ -27,3 +28,10 @@ class Row(NamedTuple):
 
 #: A line of a summary. A string is prose, such as a note.
 Line = Row | str
+
+
+class Section(NamedTuple):
+    """A paragraph of a screen with several subjects, such as the failures and the suites of a nightly run."""
+
+    prose: Sequence[str]
+    rows: Sequence[Line] = ()

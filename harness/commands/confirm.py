@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.verdict.text import one_message
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.nightly import locked
@@ -19,8 +19,8 @@ from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
 from splitbrain.harness.nightly import night, plain_text, relocation, reports, settings
 from splitbrain.harness.nightly.findings import FAILING, Night
-from splitbrain.harness.record.files import REPORT, command
 from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.rows import Row
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -47,26 +47,41 @@ def main(args: argparse.Namespace) -> int:
     selected = _select(args.folders, config)
     suites = tuple(suite for suite in config.suites if suite in selected.values())
     settings.prepare_clusters(suites)
+    subject = counted(len(selected), "saved failure")
+    console.show_subject(
+        f"trials of {subject} in {from_here(config.failures)}, time budget {config.budget_s:g} s"
+    )
     with locked(config.artifacts), ProgressLine(console) as progress:
         config = replace(config, suites=suites)
         result = night.confirm(config, {folder.name for folder in selected}, jobs, progress)
-    console.print_plain(*map(one_message, plain_text.lines(result)))
-    console.print_verdict(result.valid, _next_step(result, config))
+    console.show_sections(plain_text.sections(result))
+    if result.findings or result.problems:
+        console.show_rows(Row("next", _next_step(result, config)))
+    console.print_verdict(result.valid, _totals(result))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
 
 
+def _totals(result: Night) -> str:
+    if not result.findings:
+        return "no saved failure was tried" if result.problems else "no saved failure is open"
+    failing = sum(finding.state in FAILING for finding in result.findings)
+    fixed = sum(finding.state in ("fixed", "passes") for finding in result.findings)
+    counts = {
+        "failing": failing,
+        "not yet shown to be fixed": len(result.findings) - failing - fixed,
+        "fixed": fixed,
+    }
+    listed = ", ".join(f"{count} {state}" for state, count in counts.items() if count)
+    return f"{listed}, in {result.seconds:.0f} s"
+
+
 def _next_step(result: Night, config: settings.Settings) -> str:
-    for finding in (finding for finding in result.findings if finding.state in FAILING):
-        if finding.run_dir is not None:
-            return f"read {from_here(finding.run_dir) / REPORT}, fix that failure, and confirm again"
-        if finding.saved is not None:
-            return f"`{command('replay', from_here(finding.saved.directory))}` shows the failure"
+    if any(finding.state in FAILING for finding in result.findings):
+        return "fix the failure above, and confirm again"
     if result.problems or any(finding.uncovered for finding in result.findings if finding.state != "fixed"):
         return "correct what is reported above, and confirm again"
-    if not result.findings:
-        return "no saved failure is open"
     if result.valid != "valid":
         return "confirm again: it goes on with the remaining trials, unless the code has changed"
     return f"commit {from_here(config.failures)}, so that the next nightly run has this result"

@@ -12,11 +12,11 @@ from rich import console
 from rich.segment import Segment
 from rich.text import Text
 
-from splitbrain.checkers.verdict.text import one_line, printable
+from splitbrain.checkers.verdict.text import one_line, one_message, printable
 from splitbrain.harness.commands import layout
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.process.workflow_commands import disarmed
-from splitbrain.harness.rows import Line, Row
+from splitbrain.harness.rows import Line, Row, Section
 
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
 LABEL_STYLE = "cyan"
@@ -75,6 +75,16 @@ class Console(console.Console):
                 self.print(text, soft_wrap=True)
             else:
                 self.show(indented.replace("\n", f"\n{layout.INDENT}"))
+
+    def show_sections(self, sections: Iterable[Section]) -> None:
+        """Print paragraphs between empty lines."""
+        is_empty = True
+        for prose, rows in sections:
+            is_empty = False
+            self.show("", *map(one_message, prose))
+            self.show_rows(*(line if isinstance(line, Row) else one_message(line) for line in rows))
+        if not is_empty:
+            self.show("")
 
     def show_subject(self, subject: str) -> None:
         """Print the first line, which says what is tested."""

@@ -10,11 +10,12 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.checkers.verdict.text import one_line, one_message, shell_command
+from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.campaign import pool
+from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.config.paths import from_here
@@ -25,6 +26,7 @@ from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record import left_behind
 from splitbrain.harness.record.files import command, try_lock
+from splitbrain.harness.rows import Row
 
 # GitHub Actions names a file in this variable, and shows what is appended to it.
 JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"
@@ -95,7 +97,6 @@ def locked(artifacts: Path) -> Iterator[None]:
 
 def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> int:
     console = Console(stderr=args.json)
-    print_line = console.print_plain
 
     def save(night: Night) -> None:
         night.left_behind = entries()
@@ -105,7 +106,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
             night.add_problem(str(error))
 
     seed = args.seed if args.seed is not None else fresh_seed()
-    print_line(
+    console.show_subject(
         f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget {config.budget_s:g} s"
     )
     with (
@@ -126,40 +127,43 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
             with Path(summary_file).open("a", encoding="utf-8", errors="replace") as file:
                 file.write(reports.markdown(result))
         except OSError as error:
-            print_line(f"{JOB_SUMMARY_VARIABLE} {summary_file}: cannot be written ({error.strerror})")
-    print_line(*map(one_message, plain_text.lines(result, is_verbose=args.verbose)))
-    artifacts, failures = from_here(config.artifacts), from_here(config.failures)
-    print_line(one_line(f"reports are in {artifacts}; saved failures are in {failures}"))
+            console.show(
+                f"warning: {JOB_SUMMARY_VARIABLE} {summary_file}: cannot be written ({error.strerror})"
+            )
+    console.show_sections(plain_text.sections(result, is_verbose=args.verbose))
+    rows = [Row("summary", str(from_here(config.artifacts) / reports.SUMMARY))]
+    if any(finding.saved is not None for finding in result.findings):
+        rows.append(Row("saved", f"in the folder {from_here(config.failures)}"))
+    console.show_rows(*rows, *_next_step(result, args))
     console.print_verdict(result.valid, reports.totals(result))
-    print_line(*map(one_line, _next_steps(result, args)))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
 
 
-def _next_steps(result: Night, args: argparse.Namespace) -> list[str]:
-    for finding in plain_text.deciding_failures(result):
-        if finding.saved is not None:
-            return [f"next, replay a failure: {command('replay', from_here(finding.saved.directory))}"]
+def _next_step(result: Night, args: argparse.Namespace) -> list[Row]:
+    if any(finding.saved is not None for finding in plain_text.deciding_failures(result)):
+        return []  # each failure has its own commands
     for finding in result.findings:
         if finding.state == "not-reproduced" and finding.accepted is None and finding.saved is not None:
             confirm = command("confirm", from_here(finding.saved.directory))
-            return [f"next, run the remaining trials of a saved failure: {confirm}"]
+            return [next_steps.step("run the remaining trials of a saved failure", confirm)]
 
-    jobs = [] if args.jobs is None else ["--jobs", str(args.jobs)]
-    budget = [] if args.budget is None else ["--budget", args.budget]
-    this_night = ["splitbrain", "nightly", *result.arguments, *jobs]
-    again = shell_command(*this_night, *budget)
     has_unknown_runs = any(campaign.unclear for campaign in result.campaigns)
     has_open_findings = any(finding.valid != "valid" for finding in result.findings)
     if result.interrupted and not (result.problems or has_unknown_runs or has_open_findings):
-        return [f"next, run again, and let it finish: {again}"]
-    if result.valid != "valid":
-        return [f"next, fix the cause that is reported above, and run again: {again}"]
-    if any(campaign.missing_checks for campaign in result.campaigns):
-        return [f"next, run the missing basic checks, which come before further seeds: {again}"]
-
-    return [f"next, test more seeds: {again}"]
+        action = "run again, and let it finish"
+    elif result.valid != "valid":
+        action = "fix the cause that is reported above, and run again"
+    elif any(campaign.missing_checks for campaign in result.campaigns):
+        action = "run the missing basic checks, which come before further seeds"
+    else:
+        action = "test more seeds"
+    jobs = [] if args.jobs is None else ["--jobs", str(args.jobs)]
+    budget = [] if args.budget is None else ["--budget", args.budget]
+    return [
+        next_steps.step(action, shell_command("splitbrain", "nightly", *result.arguments, *jobs, *budget))
+    ]
 
 
 def _prune_runs(result: Night, config: Settings) -> None:

@@ -14,9 +14,7 @@ import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
-
-from rich.markup import escape
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.verdict.text import one_line, one_message
@@ -29,6 +27,8 @@ from splitbrain.harness.commands.run import (
     add_node_flag,
     add_verbose_flag,
     print_conclusion,
+    print_evidence,
+    subject_of_plan,
 )
 from splitbrain.harness.config import addresses, flags
 from splitbrain.harness.config.credentials import masking
@@ -46,8 +46,10 @@ from splitbrain.harness.errors import (
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, moments, version
 from splitbrain.harness.report.summary import evidence
+from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.reproduce.original import Original
 from splitbrain.harness.reproduce.replay import Replay, forms_of
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Subject
@@ -55,6 +57,17 @@ from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
+FOLDERS_LISTED = 5
+
+
+class _Report(NamedTuple):
+    """The result of one form: its exit code, its JSON, its rows, and its count of tries if that says more."""
+
+    replay: Replay
+    code: int
+    summary: dict[str, Any]
+    rows: list[Line]
+    outcome: str
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -106,40 +119,56 @@ def main(args: argparse.Namespace) -> int:
         replays = replays[-1:]  # the exact form of a saved failure has no containers
         left_running.check(replays[0].plan)
     console = Console(stderr=args.json)
-    results = []
+    reports = []
     for replay in replays:
-        results.append(_replay(replay, source, args, console))
+        reports.append(_replay(replay, source, args, console))
         if replay.reproduced or replay.is_interrupted:
             break
-    for left_out in replays[len(results) :]:
-        cluster = left_out.plan.config.cluster
-        notes.append(f"to run the real form: {files.command('replay', source)} --cluster {cluster}")
-    for note in notes:
-        console.print_plain(one_line(f"replay: {note}"))
     # The first form that shows the failure decides, and otherwise the worst verdict.
-    code, summary = max(
-        results, key=lambda pair: (pair[1]["reproduced"] > 0, pair[1]["valid"] is False, pair[0])
+    deciding = max(
+        reports, key=lambda one: (one.replay.reproduced > 0, one.replay.valid == "invalid", one.code)
     )
-    deciding = replays[results.index((code, summary))]
-    console.print_plain("")
+    replay = deciding.replay
+
+    rows = [*deciding.rows]
+    for other in reports:
+        if other is not deciding:
+            rows += [
+                Row("also", f"on {other.replay.plan.config.cluster}, {other.replay.conclusion}"),
+                *other.rows,
+            ]
+    rows += [one_line(f"note: {note}") for note in notes]
+    steps = _next_steps(replay, source)
+    for left_out in replays[len(reports) :]:
+        cluster = left_out.plan.config.cluster
+        steps.append(Row("replay", f"on real time: {files.command('replay', source)} --cluster {cluster}"))
+
+    signature = replay.saved.failure.signature if replay.saved is not None else ""
+    print_evidence(evidence(replay.shown, is_verbose=args.verbose, signature=signature), console)
     print_conclusion(
-        deciding.shown, console, deciding.valid, _next_steps(deciding, source), is_verbose=args.verbose
+        replay.shown,
+        console,
+        replay.valid,
+        steps,
+        is_verbose=args.verbose,
+        facts=rows,
+        outcome=deciding.outcome,
     )
     if args.json:
         fields = ("cluster", "valid", "outcome", "tries", "reproduced", "run_dir")
-        forms = [{name: values[name] for name in fields} for _, values in results]
-        sys.stdout.write(json.dumps(summary | {"forms": forms}) + "\n")
-    return code
+        forms = [{name: report.summary[name] for name in fields} for report in reports]
+        sys.stdout.write(json.dumps(deciding.summary | {"forms": forms}) + "\n")
+    return deciding.code
 
 
-def _next_steps(replay: Replay, source: Path) -> list[str]:
+def _next_steps(replay: Replay, source: Path) -> list[Row]:
     if (source / files.FAILURE).exists():
-        confirm = f"test a fix: {files.command('confirm', source)}"
+        confirm = Row("confirm", f"after your fix: {files.command('confirm', source)}")
         if replay.reproduced and replay.saved is not None and not replay.saved.is_shrunk:
-            return [f"shrink it before you fix it: {files.command('shrink', source)}", confirm]
+            return [Row("shrink", f"before your fix: {files.command('shrink', source)}"), confirm]
         return [confirm]
     results = replay.shown.results
-    return [f"shrink it: {files.command('shrink', results.run_dir)}"] if results.failure is not None else []
+    return [Row("shrink", files.command("shrink", results.run_dir))] if results.failure is not None else []
 
 
 def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], list[str]]:
@@ -167,10 +196,8 @@ def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], lis
     return replays, [*notes, f"its saved files are gone, so those of the suite {suite.name} were used"]
 
 
-def _replay(
-    replay: Replay, source: Path, args: argparse.Namespace, console: Console
-) -> tuple[int, dict[str, Any]]:
-    """Run and report one form; return its exit code and its JSON."""
+def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Console) -> _Report:
+    """Run one form."""
     plan = replay.plan
     saved = replay.saved  # the failure to look for, or None
     original = Original(source, replay, has_new_options=bool(args.system_options))
@@ -182,14 +209,9 @@ def _replay(
         store = Path(plan.config.store)
     if args.store:
         store = Path(args.store)
-    label = ""
-    if (source / files.EXACT).exists():  # the failure has two forms, so say which one this is
-        form = "real" if plan.config.repeatability == "statistical" else "exact"
-        label = f"the {form} form, on {plan.config.cluster}: "
 
-    headline = f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}"
-    console.print(headline, highlight=False, soft_wrap=True)
-    console.print_plain(*(one_line(f"warning: {mistake}") for mistake in mistakes(plan.config)))
+    console.show_subject(f"{subject_of_plan(plan)}, a replay of {source}")
+    console.show(*(one_line(f"warning: {mistake}") for mistake in mistakes(plan.config)))
     subject = subject_of(plan.config)
     if isinstance(subject, ClusterSubject):
         subject.original_sha256 = original.sha256
@@ -197,23 +219,18 @@ def _replay(
         execution = _run(replay, store, progress, subject, original.compare, args)
 
     identical = original.is_identical  # None if the histories were not compared
-    outcome = replay.outcome(is_identical=bool(identical))
-    signature = saved.failure.signature if saved is not None else ""
-    console.print_plain("", *evidence(execution, is_verbose=args.verbose, signature=signature))
-    for line in (*original.notes, *replay.notes, *_notes_on_stop(execution)):
-        console.print_plain(f"replay: {one_message(line)}")
     is_same_version = recorded_version == version.current()
+    notes = [*replay.notes, *_notes_on_stop(execution)]
     if replay.is_run and not is_same_version:
-        console.print_plain(_other_version(recorded_version))
-    if saved is not None:
-        server_versions = saved.failure.versions(summarize(execution).server_version)
-        if server_versions:
-            console.print_plain(one_line(f"replay: {server_versions}"))
-    if args.until is None:  # a run that was stopped halfway allows no conclusion
-        if saved is not None and replay.reproduced:
-            console.print_plain(f"replay: {outcome}")
-        if saved is not None or args.tries is not None:
-            console.print_plain(f"replay: {label}{replay.conclusion}")
+        notes.append(_other_version(recorded_version))
+    if saved is not None and (server_versions := saved.failure.versions(summarize(execution).server_version)):
+        notes.append(server_versions)
+    compared = [line for note in original.notes for line in one_message(note).split("\n")]
+    rows: list[Line] = [Row("" if number else "compared", line) for number, line in enumerate(compared)]
+    rows += [f"note: {one_message(note)}" for note in notes]
+    # A run that was stopped halfway allows no conclusion, and one that equals the original needs none.
+    has_count = args.tries is not None or (saved is not None and not (identical and replay.tries == 1))
+    outcome = replay.conclusion if has_count and args.until is None else ""
 
     # The JSON is that of the run that is shown, but with the verdict of all tries.
     summary = execution.results.summary()
@@ -223,7 +240,7 @@ def _replay(
         "valid": JSON_VALID[replay.valid],
         "tries": replay.tries,
         "reproduced": replay.reproduced,
-        "outcome": outcome if saved else None,
+        "outcome": replay.outcome(is_identical=bool(identical)) if saved else None,
         "cluster": plan.config.cluster,
     }
     if replay.valid != "unknown":
@@ -234,14 +251,19 @@ def _replay(
     # A different history is our own bug only if nothing changed. A scenario is the user's code, which may have.
     is_unchanged = is_same_version and not plan.config.scenario and not args.system_options
     if identical is False and plan.config.repeatability == "exact" and is_unchanged:
-        return EXIT_INTERNAL, summary
-    return EXIT_CODES[replay.valid], summary
+        return _Report(replay, EXIT_INTERNAL, summary, rows, outcome)
+    return _Report(replay, EXIT_CODES[replay.valid], summary, rows, outcome)
 
 
 def _check_arguments(source: Path, args: argparse.Namespace) -> None:
     if not source.exists():
+        from splitbrain.harness.nightly.settings import FAILURES  # noqa: PLC0415 - rarely needed
+
+        saved = [str(folder) for folder in corpus.directories(Path(FAILURES))[:FOLDERS_LISTED]]
+        choices = f"a saved failure ({', '.join(saved)}), " if saved else ""
         raise ConfigError(
-            f"the directory {str(source)!r} does not exist; give the directory of a stored run, or a plan.json file"
+            f"the directory {str(source)!r} does not exist; give {choices}the directory of a stored run, or a "
+            "plan.json file"
         )
     if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
         raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
@@ -292,7 +314,7 @@ def _run(
 def _other_version(recorded_by: version.Version | None) -> str:
     which = "an older one, which did not record its version" if recorded_by is None else str(recorded_by)
     return (
-        f"replay: another version of splitbrain recorded this run: {which}; this is {version.current()}. "
+        f"another version of splitbrain recorded this run: {which}; this is {version.current()}. "
         "The history may differ; the exit code reflects the verdict of this replay"
     )
 

@@ -220,11 +220,12 @@ def print_conclusion(
     steps: Sequence[Line],
     *,
     is_verbose: bool,
+    facts: Sequence[Line] = (),
     outcome: str = "",
 ) -> None:
-    """Print the rows, the next steps, the run directory, and the verdict. An `outcome` opens the verdict's text."""
+    """Print the rows with the command's own `facts`, the next steps, and the verdict, which `outcome` opens."""
     results, run_dir = execution.results, execution.results.run_dir
-    rows = summary.rows(execution, is_verbose=is_verbose)
+    rows = [*facts, *summary.rows(execution, is_verbose=is_verbose)]
     if execution.plan.config.cluster_kind.is_external and not execution.plan.faults and verdict != "invalid":
         rows.append(CONCURRENCY_ONLY)
     if results.failure is not None:

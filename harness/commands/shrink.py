@@ -15,28 +15,29 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.commands.recording import kept, new_run
-from splitbrain.harness.commands.run import add_node_flag
+from splitbrain.harness.commands.run import add_node_flag, print_conclusion, print_evidence, subject_of_plan
 from splitbrain.harness.config import addresses, durations
+from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError
 from splitbrain.harness.nightly import relocation
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
+from splitbrain.harness.report import summary
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.reproduce import corpus, improvement, replay
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.forms import Form, FormName, FormState
+from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress, positions_to
 from splitbrain.harness.shrink.driver import Step
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
-from splitbrain.harness.verdict.report import exactness
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -53,6 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
     add_node_flag(parser)
+    add("--verbose", action="store_true", help="print each attempt, and the whole timeline of the shrunk run")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -67,10 +69,11 @@ def main(args: argparse.Namespace) -> int:
     run_dir = args.run_dir.resolve()  # `store/latest` changes during the search
     # The shrunk run goes beside the original, except that no run belongs into the folder of saved failures.
     is_saved_failure = (run_dir / files.FAILURE).exists()
-    directory = Path(args.store or (plan.config.store if is_saved_failure else run_dir.parent))
+    directory = Path(args.store or (plan.config.store if is_saved_failure else from_here(run_dir.parent)))
     store.require(directory)
-    display = _Display(Console(stderr=args.json))
-    display.print(f"seed {plan.seed}: shrinking {one_line(str(args.run_dir))}")
+    console = Console(stderr=args.json)
+    display = _Display(console, is_verbose=args.verbose)
+    console.show_subject(f"{subject_of_plan(plan)}, shrinking {args.run_dir}")
     stored = StoredRun(run_dir, directory, args.tries, display.step)
     saved = None
     if is_saved_failure:
@@ -82,9 +85,7 @@ def main(args: argparse.Namespace) -> int:
     )
     for start in forms:
         plan = start.plan or plan
-        if is_saved_failure and not plan.config.cluster_kind.is_simulated:
-            display.print(f"  a saved failure has no history, so its plan runs first: {_run_of(plan)}")
-        with display.positions():
+        with display.showing(f"running the original: {_run_of(plan)}"):
             reduction = subject_of(plan.config).shrink(plan, args.budget_s, stored, signature)
         if reduction is not None:
             break
@@ -100,7 +101,8 @@ def main(args: argparse.Namespace) -> int:
             outcome = f"the search was interrupted after {runs}, none of which failed. Let it finish"
         else:
             outcome = f"the failure did not recur in {runs}: timing varies on real nodes. Raise --tries and --budget"
-        display.print(f"{outcome}, or read the original evidence in {run_dir / files.REPORT}")
+        console.show_rows(Row("original", str(run_dir / files.REPORT)))
+        console.print_verdict("unknown", outcome)
         return EXIT_CODES["unknown"]
     with contextlib.ExitStack() as stack:
         if (execution := reduction.execution) is not None:
@@ -112,8 +114,21 @@ def main(args: argparse.Namespace) -> int:
         if not plan.config.is_scenario:  # a scenario's run has already written its timeline and HTML report
             store.save(execution.run_dir, files.STORY, reduction.story)
             present(execution)
-        display.result(plan, reduction, execution, args.tries)
-        is_saved = saved is not None and _improve(saved, start, reduction, execution, display)
+        if args.verbose:
+            console.print_plain("", reduction.story)
+        else:
+            print_evidence(summary.evidence(execution, is_verbose=False, signature=signature), console)
+        rows: list[Line] = [Row("shrunk", _search_in_words(plan, reduction, execution, args.tries))]
+        is_saved = False
+        if saved is not None:
+            is_saved, reason = _improve(saved, start, reduction, execution, display)
+            change = "now has the shrunk plan; commit it" if is_saved else "keeps its plan"
+            rows.append(Row("saved", f"{saved.directory} {change} ({reason})"))
+        steps = [
+            Row("story", str(execution.run_dir / files.STORY)),
+            Row("replay", files.command("replay", execution.run_dir)),
+        ]
+        print_conclusion(execution, console, execution.results.verdict, steps, is_verbose=False, facts=rows)
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution) | {"saved": is_saved}) + "\n")
         return EXIT_CODES[execution.results.verdict]
@@ -126,27 +141,23 @@ def _forms_of(saved: Saved, display: _Display) -> list[Form]:
         return [best, *others]
     replays, notes = replay.forms_of(saved.directory, None, None, None, saved)
     for note in notes:
-        display.print(one_line(f"  {note}"))
+        display.announce(f"note: {note}")
     exact = [best._replace(plan=one.plan) for one in replays if one.form is FormName.EXACT]
     return [*exact, *others]
 
 
 def _improve(
     saved: Saved, start: Form, reduction: Reduction, execution: Execution, display: _Display
-) -> bool:
-    """Offer the result to a saved failure, and return whether its folder has got it."""
-    folder = saved.directory
+) -> improvement.Improvement:
+    """Offer the result to a saved failure."""
     try:
-        is_accepted = relocation.may_be_accepted(folder)
-        with display.positions():
-            outcome = improvement.improve(
-                saved, start, reduction, execution, display.print, is_accepted=is_accepted
+        is_accepted = relocation.may_be_accepted(saved.directory)
+        with display.showing("measuring how often it fails"):
+            return improvement.improve(
+                saved, start, reduction, execution, display.update, is_accepted=is_accepted
             )
     except (ConfigError, SetupError) as error:  # the folder may be read-only, and the store has the result
-        outcome = improvement.Improvement(False, str(error))
-    change = "now has the shrunk plan; commit it" if outcome.is_saved else "keeps its plan"
-    display.print(one_line(f"{folder} {change} ({outcome.reason})"))
-    return outcome.is_saved
+        return improvement.Improvement(False, str(error))
 
 
 def _read_plan(run_dir: Path) -> Plan:
@@ -170,57 +181,51 @@ def _run_of(plan: Plan) -> str:
 
 
 class _Display:
-    def __init__(self, console: Console) -> None:
-        self._console = console
-        self._last_size = ""
+    """The progress line, which names the current task and how far its run is."""
 
-    def print(self, text: str) -> None:
-        """Print plain text."""
-        self._console.print_plain(text)
+    def __init__(self, console: Console, *, is_verbose: bool) -> None:
+        self._line = ProgressLine(console)
+        self._is_verbose = is_verbose
+        self._task = self._last_size = ""
+        self.announce = self._line.announce
 
     @contextlib.contextmanager
-    def positions(self) -> Iterator[None]:
-        """Show how far the current run is."""
-        with (
-            ProgressLine(self._console) as line,
-            positions_to(lambda text: line.show(f"  this run is {text}")),
-        ):
+    def showing(self, task: str) -> Iterator[None]:
+        with self._line, positions_to(lambda text: self._line.show(f"{self._task}; this run is {text}")):
+            self.update(task)
             yield
 
-    def step(self, step: Step[Plan]) -> None:
-        """Show each attempt on real nodes, and otherwise only those that change the size."""
-        plan = step.candidate
-        size = _size(plan)
-        if not plan.config.cluster_kind.is_simulated or (step.fails and size != self._last_size):
-            self._last_size = size
-            outcome = "still fails" if step.fails else "does not fail"
-            self.print(f"  attempt {step.number}: {_run_of(plan)} {outcome}")
+    def update(self, task: str) -> None:
+        self._task = task
+        self._line.show(task)
 
-    def result(self, original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> None:
-        """Show the timeline, and how the search ended."""
-        search = reduction.search
-        end = (
-            "nothing more can be removed"
-            if search.is_complete
-            else "the time budget ran out (raise --budget to search longer)"
-        )
-        if search.is_interrupted:
-            end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
-        if reduction.execution is not None and original.config.repeatability == "statistical":
-            end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
-        size, performed = _size(reduction.plan), execution.results.ops
-        if performed > len(reduction.plan.ops) + len(reduction.plan.final) and not original.config.scenario:
-            size += f" ({counted(performed, 'operation')} with those after the load)"
-        self.print(f"\n{reduction.story}")
-        self.print(
-            f"the plan was shrunk from {_size(original)} to {size} in "
-            f"{counted(search.attempts, 'attempt')} ({search.seconds:.1f} s); {end}"
-        )
-        for line in exactness(execution.results.facts):
-            self.print(one_line(str(line)))
-        self.print(f"stored in {one_line(str(execution.run_dir))}")
-        self.print(f"to replay the stored run: {files.command('replay', execution.run_dir)}")
-        self.print(f"the original run used seed {original.seed}")
+    def step(self, step: Step[Plan]) -> None:
+        """Show an attempt. Verbose output keeps each one on real nodes, and otherwise those that change the size."""
+        plan = step.candidate
+        outcome = "still fails" if step.fails else "does not fail"
+        self.update(f"attempt {step.number}: {_run_of(plan)} {outcome}")
+        is_smaller = step.fails and _size(plan) != self._last_size
+        if self._is_verbose and (is_smaller or not plan.config.cluster_kind.is_simulated):
+            self._last_size = _size(plan)
+            self.announce(f"  {self._task}")
+
+
+def _search_in_words(original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> str:
+    """Say how much was removed, and how the search ended."""
+    search = reduction.search
+    if search.is_interrupted:
+        end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
+    elif search.is_complete:
+        end = "nothing more can be removed"
+    else:
+        end = "the time budget ran out (raise --budget to search longer)"
+    if reduction.execution is not None and original.config.repeatability == "statistical":
+        end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
+    size, performed = _size(reduction.plan), execution.results.ops
+    if performed > len(reduction.plan.ops) + len(reduction.plan.final) and not original.config.scenario:
+        size += f" ({counted(performed, 'operation')} with those after the load)"
+    attempts = counted(search.attempts, "attempt")
+    return f"from {_size(original)} to {size} in {attempts} ({search.seconds:.1f} s); {end}"
 
 
 def _summary(reduction: Reduction, execution: Execution) -> dict[str, object]:

@@ -156,7 +156,7 @@ def _measure(saved: Saved, kind_name: str, log: Callable[[str], None]) -> Eviden
             saved = corpus.mark(saved, failure)
             rate = failure.of_kind(kind.name)
             if not kind.is_deterministic:  # simulated trials are over at once
-                log(f"  with varied timing, it has failed in {_in_words(rate)}")
+                log(f"with varied timing, it has failed in {_in_words(rate)}")
     return rate
 
 

@@ -13,7 +13,7 @@ import pytest
 from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER
-from splitbrain.harness.commands.nightly import _next_steps
+from splitbrain.harness.commands.nightly import _next_step
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly import plain_text, recheck, reports, settings
@@ -238,7 +238,7 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
 
     done = nights.run(wanted, 2, 1, Mock(), save)
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
-    assert "to shrink it: splitbrain shrink " in "\n".join(plain_text.lines(done))
+    assert "before you fix it, run: splitbrain shrink " in str([*plain_text.sections(done)])
     assert "`splitbrain shrink " in reports.markdown(done)
     assert "valid order" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = map(corpus.read, corpus.directories(wanted.failures))
@@ -248,8 +248,8 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
     )
 
     done.findings.clear()
-    (step,) = _next_steps(done, argparse.Namespace(jobs=None, budget=None))
-    assert step.startswith("next, run again, and let it finish: splitbrain nightly")
+    (step,) = _next_step(done, argparse.Namespace(jobs=None, budget=None))
+    assert step.text.startswith("run again, and let it finish: splitbrain nightly")
 
 
 def test_two_nights_at_once_in_one_folder(cli, night, tmp_path):

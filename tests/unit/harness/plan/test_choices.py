@@ -98,7 +98,7 @@ def test_a_night_keeps_a_lowered_rate_and_every_report_names_it():
         reports.markdown,
         reports.junit,
         reports.to_json,
-        lambda night: [*plain_text.lines(night)],
+        lambda night: [*plain_text.sections(night)],
     ):
         assert "the rate was lowered to 8" in str(report(night))
 
