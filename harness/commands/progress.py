@@ -68,7 +68,7 @@ class RunProgress:
 
     def __init__(self, line: ProgressLine, plan: Plan, prefix: str = "") -> None:
         self.announce = line.announce
-        self._line, self._prefix = line, prefix
+        self.prefix, self._line = prefix, line
         self._limit_s = plan.config.time_limit_s
         self._unit = "s simulated" if plan.config.cluster_kind.has_virtual_time else "s"
 
@@ -85,4 +85,4 @@ class RunProgress:
         )
         for error, _ in errors.most_common(1):
             outcomes += f" (mostly {error!s:.{ERROR_CHARS}})"
-        self._line.show(f"{self._prefix}{phase}: {outcomes}; active faults: {faults}")
+        self._line.show(f"{self.prefix}{phase}: {outcomes}; active faults: {faults}")

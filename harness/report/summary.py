@@ -62,7 +62,9 @@ def short(execution: Execution, failure: Failure) -> list[str]:
     table = excerpt.read(execution.run_dir, failure)
     bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
     remarks = [f"also: {line}" for check in bugs for line in (check.brief or _lines(check))[:1]]
-    remarks += [f"note: {hint}" for hint in deciding.hints[:1]]  # at a mistake in the test
+    figures = exercise.of_checks(execution.checks)
+    hints = [*deciding.hints[:1], *(figures.hints if figures else ())]  # at a mistake in the test
+    remarks += [f"note: {hint}" for hint in hints]
     for check in execution.checks:
         if check.valid == "valid" and check.lines and check_kind(check.name).notes_causes:
             more = MORE_NOTES if len(check.lines) > 1 else ""

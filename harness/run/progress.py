@@ -37,6 +37,13 @@ class Announcer(Protocol):
         """Show a line at once."""
 
 
+@runtime_checkable
+class Prefixed(Protocol):
+    """A display whose line begins with a text, such as the purpose of a further run."""
+
+    prefix: str
+
+
 @contextlib.contextmanager
 def positions_to(show: Callable[[str], None]) -> Iterator[None]:
     """Let each run of unmodified servers in this block say how far it is, such as "at 34 of 227 s"."""

@@ -48,7 +48,7 @@ from splitbrain.harness.record.quorums import Suspicion
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute, online_check
 from splitbrain.harness.run.in_memory import run_in_memory
-from splitbrain.harness.run.progress import Announcer, Progress, QuietProgress
+from splitbrain.harness.run.progress import Prefixed, Progress, QuietProgress
 from splitbrain.harness.subjects import proofs
 from splitbrain.harness.subjects.base import (
     Reduction,
@@ -150,10 +150,10 @@ class ClusterSubject:
 
         def run_again(again: Plan, run_dir: Path, _quiet: Progress) -> Execution:
             model = again.config.crash_model
-            if isinstance(progress, Announcer):
+            if isinstance(progress, Prefixed):
                 is_same = model == plan.config.crash_model
                 purpose = "to check that it replays exactly" if is_same else f"with the crash model {model}"
-                progress.announce(f"the run has failed; running it again, {purpose}")
+                progress.prefix = f"the run has failed; running it again, {purpose}: "
             # The stored plan may list operations that the test chose, so only its model is taken.
             if plan.config.scenario is not None:
                 again = replace(plan, config=replace(plan.config, crash_model=model))

@@ -7,11 +7,10 @@ LINES_MAX = 15
 OPTIONAL = re.compile(r" *(note:|warning:) ")
 PROGRESS = re.compile(r"\d.* (seeds?|basic checks?) in \d+ s|waiting for .*")
 BEFORE_VARYING_TEXT = (
-    "longest outage: ",
-    "latency with ",
-    "confirmed by a probe: ",
-    "next, look for bugs, to reach ",
-    r"\(outcome unknown\); ",
+    "outage +",
+    "ops +",
+    "faults +",
+    "partitions are injected with ",
 )
 
 
@@ -20,6 +19,5 @@ def whole_output(text):
     lines = [line for line in text.splitlines() if not PROGRESS.fullmatch(line)]
     assert len(lines) <= LINES_MAX, text
     text = "".join(f"{line}\n" for line in lines if not OPTIONAL.match(line))
-    text = re.sub(f"({'|'.join(BEFORE_VARYING_TEXT)}).*", r"\1...", text)
-    text = re.sub(r" \(of \d+; .*", "", text)
+    text = re.sub(f"(?m)^( +(?:{'|'.join(BEFORE_VARYING_TEXT)})).*", r"\1...", text)
     return re.sub(r"\d+(\.\d+)?", "#", text)

@@ -15,14 +15,16 @@ class State:
     def __init__(self, forgets_at_s, stalls_at_s, has_lease, drops_after_pause):
         self.values, self.started_s, self.renewed_s = {}, time.monotonic(), time.monotonic()
         self.forgets_at_s, self.stalls_at_s, self.has_lease = forgets_at_s, stalls_at_s, has_lease
-        self.drops_after_pause = drops_after_pause
+        self.drops_after_pause, self.drops_until_s = drops_after_pause, 0.0
 
     def respond(self, command, key, value=None):
         now_s = time.monotonic()
         if self.has_lease and now_s > self.renewed_s + LEASE_S:
             self.values = {key: [-999]}  # a loss would hide behind the updates that have timed out meanwhile
-        was_paused, self.renewed_s = now_s > self.renewed_s + 2.5, now_s
-        if self.drops_after_pause and was_paused and command == "add":
+        if self.drops_after_pause and now_s > self.renewed_s + 2.5:
+            self.drops_until_s = now_s + 1
+        self.renewed_s = now_s
+        if now_s < self.drops_until_s and command == "add":
             return None
         if self.forgets_at_s and now_s > self.started_s + self.forgets_at_s:
             self.values, self.forgets_at_s = {}, 0

@@ -74,8 +74,9 @@ def test_a_night_with_two_failures_fits_two_screens(cli, limit_shrinking, inline
     assert len(json.loads(Path("nightly/nightly.json").read_text())["findings"]) == 2
     assert len(lines) <= 60
     assert not [line for line in lines if line.startswith(("#", "|", "```")) or "\\" in line]
-    assert lines[-2].startswith("INVALID  ")
-    assert cli(*shlex.split(lines[-1].partition("splitbrain ")[2])).returncode == 1
+    assert lines[-1].startswith("INVALID  ")
+    replay = next(line for line in lines if line.startswith("  replay "))
+    assert cli(*shlex.split(replay.partition("splitbrain ")[2])).returncode == 1
 
 
 def test_progress_on_a_terminal_is_one_line_that_is_erased(monkeypatch):

@@ -156,7 +156,7 @@ def test_latest_names_the_newest_run_of_the_store(cli, monkeypatch, tmp_path):
     assert cli("run", "--time-limit", "500ms", "--fault", "none", "--seed", "7").returncode == 0
     result = cli("replay", "latest")
     assert result.returncode == 0
-    assert "seed 7: replaying store/latest" in result.stdout
+    assert "seed 7, a replay of store/latest" in result.stdout
 
 
 @pytest.mark.integration

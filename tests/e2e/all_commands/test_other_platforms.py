@@ -91,7 +91,8 @@ def test_the_default_run_and_a_check_of_its_history(platform, tmp_path):
         tmp_path,
     )
     assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.count("valid: linearizable") == 2
+    assert "checked  linearizable" in done.stdout
+    assert "valid: linearizable" in done.stdout
 
 
 @pytest.mark.long

@@ -40,4 +40,4 @@ def test_sweep(passing, golden):
     transcript = manual.transcripts("docs/sweeps.md")[1]
     output = passing(f"{transcript.command} --jobs 1")
     golden("tests/golden/pass-sweep.txt", whole_output(output))
-    transcript.assert_matches(output[output.index("basic checks:") :], any_numbers=True)
+    transcript.assert_matches(output, any_numbers=True)

@@ -76,7 +76,7 @@ def test_a_failing_night_shows_its_password_nowhere(cli, project, monkeypatch, v
 @pytest.mark.integration
 def test_a_literal_replays_here_and_names_its_variable_elsewhere(cli, project, monkeypatch):
     run = cli("run", *LOAD, "--option", f"token={PASSWORD}", "--verbose")
-    rerun = cli(*shlex.split(run.stdout.partition("to rerun this seed: splitbrain")[2].splitlines()[0]))
+    rerun = cli(*shlex.split(run.stdout.partition("rerun    splitbrain")[2].splitlines()[0]))
     sweep = cli("sweep", *LOAD, "--option", f"token={PASSWORD}", "--seeds=0:1", "--jobs=1", "--as-stated")
     done = [run, rerun, sweep, cli("replay", "latest")]
     assert [one.returncode for one in done] == [1, 1, 1, 1]

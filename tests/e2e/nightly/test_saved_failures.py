@@ -76,7 +76,7 @@ def short_measurement(monkeypatch):
 
 
 def conclusion_of(replay):
-    return [line for line in replay.stdout.splitlines() if line.startswith("replay: ")][-1]
+    return replay.stdout.splitlines()[-1].partition("  ")[2].partition("; seed ")[0]
 
 
 def files_with(path):
@@ -155,10 +155,10 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, mo
         done = cli("replay", found["directory"], *options, cwd=clone)
         return done.returncode, conclusion_of(done)
 
-    code, last_line = replay()
-    assert (code, last_line.startswith("replay: the failure was reproduced in 1 of ")) == (1, True)
+    code, conclusion = replay()
+    assert (code, conclusion.startswith("the failure was reproduced in 1 of ")) == (1, True)
     (clone / "cases.py").write_text("async def rare(sim):\n    pass\n")
-    assert replay("--tries", "5") == (0, "replay: the failure was not reproduced in 5 tries")
+    assert replay("--tries", "5") == (0, "the failure was not reproduced in 5 tries")
     seed = json.loads(Path(found["directory"], "plan.json").read_text())["seed"]
     (clone / "cases.py").write_text(f"async def rare(sim):\n    assert sim.world.streams.seed == {seed}\n")
     assert replay("--tries", "5")[0] == 1, "the saved plan passes, and other tries fail in another way"
@@ -169,10 +169,10 @@ def test_the_replay_of_a_valid_run_has_no_failure_to_reproduce(cli, tmp_path):
     (tmp_path / "mine.py").write_text("async def test(sim):\n    pass\n")
     run_dir = cli("run", "--scenario", "mine.py:test", "--json", cwd=tmp_path).json["run_dir"]
     done = cli("replay", run_dir, "--tries", 2, cwd=tmp_path)
-    assert (done.returncode, conclusion_of(done)) == (0, "replay: 0 of 2 tries failed")
+    assert (done.returncode, conclusion_of(done)) == (0, "0 of 2 tries failed")
     (tmp_path / "mine.py").write_text("async def test(sim):\n    assert False\n")
     done = cli("replay", run_dir, "--tries", 2, cwd=tmp_path)
-    assert (done.returncode, conclusion_of(done)) == (1, "replay: 2 of 2 tries failed")
+    assert (done.returncode, conclusion_of(done)) == (1, "2 of 2 tries failed")
 
 
 @pytest.mark.integration
@@ -233,7 +233,8 @@ def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(cli, tmp_pa
     assert group["signature"] == "harness: crash: KeyError: 'text' (node)"
     result = cli("replay", group["run_dir"])
     assert result.returncode == 2
-    assert conclusion_of(result) == "replay: the failure was reproduced in 1 of 1 try"
+    assert "the history is byte for byte the same" in result.stdout
+    assert "KeyError: 'text'" in result.stdout
 
 
 @pytest.mark.long

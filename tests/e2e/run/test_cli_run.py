@@ -161,7 +161,7 @@ def test_faults_are_written_by_hand(stored, cli, tmp_path):
     options = ("--seed", "5", *SHORT, "--fault-plan", str(plan), "--require-effect")
     code, result, err = run_json(cli, tmp_path, *options)
     assert (code, result["faults"]) == (0, 1), err
-    assert "1 fault planned (from a fault plan)" in err
+    assert "1 injected: partition" in err
     stored = json.loads((Path(result["run_dir"]) / "results.json").read_text())["fault_events"]
     assert [(event["id"], event["proof"]) for event in stored] == [("cut", "proved")]
     assert cli("replay", result["run_dir"]).returncode == 0

@@ -148,8 +148,8 @@ def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line)
     assert result.valid == "valid", result.evidence
     assert line in "\n".join(reach.lines(result.exercise))
     (tested,) = reach.tested_lines(result.exercise + result.exercise)
-    assert ("2 added members" in tested) == (name == "Good")
-    assert f"write {2 * result.exercise.successes['write']}" in tested
+    assert ("2 added members" in tested.text) == (name == "Good")
+    assert f"write {2 * result.exercise.successes['write']}" in tested.text
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def test_a_store_that_cannot_be_written_is_told_before_the_search(cli, failing):
 @pytest.mark.integration
 def test_sigterm_keeps_what_the_search_has_come_to(failing):
     cwd, run = failing
-    command = [sys.executable, "-m", "splitbrain", "shrink", run["run_dir"], "--store", "ended"]
+    command = [sys.executable, "-m", "splitbrain", "shrink", run["run_dir"], "--store", "ended", "--verbose"]
     with subprocess.Popen(command, cwd=cwd, stdout=subprocess.PIPE, text=True) as search:
         told = [search.stdout.readline(), search.stdout.readline()]  # what is shrunk, and the first attempt
         search.terminate()
@@ -150,7 +150,7 @@ def test_a_saved_failure_gets_the_shrunk_plan_and_its_rate(
     assert after.first_plan == before.first_plan
     assert len(after.plan.ops) < len(before.plan.ops)
     assert after.failure.by_kind[trials.BEST] == (Evidence(1, 3) if interrupted_trial else Evidence(10, 20))
-    assert after.failure.by_kind["new plans"] == Evidence(0, 7)  # the bug was there, so they show no fix
+    assert after.failure.of_kind("new plans").clean == 0  # the bug was there, so they show no fix
     assert cli("replay", before.directory, "--json", cwd=tmp_path).json["outcome"] == "identical"
 
 

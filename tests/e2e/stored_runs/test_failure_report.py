@@ -120,7 +120,8 @@ def test_the_report_fits_one_screen_and_goes_from_cause_to_symptom(cli, stale, t
         assert all(f"[{index}.." in text for index in failure.operations)
         assert re.search(r"(?s)inject: .*<== violation", text)
         assert failure.reason in text
-    assert all(word in done.stdout for word in ("report.html", "splitbrain run ", "splitbrain shrink "))
+    assert all(word in done.stdout for word in ("report.html", "splitbrain shrink "))
+    assert re.search("splitbrain (run|replay) ", done.stdout)
     assert "notation:" not in done.stdout
     assert "random" not in lines[-1]
 
@@ -182,7 +183,7 @@ def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(
         return
     assert f" at {failure.operations[0]} is forbidden" in failure.reason
     assert len(failure.operations) <= 2
-    story = cli("shrink", "latest", cwd=tmp_path).stdout
+    story = cli("shrink", "latest", "--verbose", cwd=tmp_path).stdout
     assert "is forbidden. The check Plain" in " ".join(story.split())
     assert "between its invocation and its completion" not in " ".join(story.split())
 

@@ -67,7 +67,7 @@ def test_a_slow_request_is_an_outage(run, tmp_path):
     freeze = pause(tmp_path, "n1", stop_ms=2000)
     done = run("Promising", *freeze, "--op-timeout", "5s", "--time-limit", 3, "--rate", 10)
     assert done.returncode == 0, done
-    assert re.search(r"longest outage: no \w+ succeeded for (0\.[5-9]|1\.0) s", done.stdout), done.stdout
+    assert re.search(r"outage +no \w+ succeeded for (0\.[5-9]|1\.0) s", done.stdout), done.stdout
 
 
 def test_a_promise_of_a_majority_is_not_measured_as_a_fixed_primary(run):
@@ -89,6 +89,6 @@ def test_a_pass_names_its_guess_and_no_declaration_shortens_its_outage(run, tmp_
     assert done.returncode == 0, done
     assert done.stdout.count("assumed to have shards") == is_guessed
     assert ("add `serves_with_majority = True` to the adapter (if not" in done.stdout) == is_guessed
-    outage_s = float(re.search(r"longest outage: no \w+ of key .* for ([\d.]+) s", done.stdout)[1])
+    outage_s = float(re.search(r"outage +no \w+ of key .* for ([\d.]+) s", done.stdout)[1])
     assert outage_s > 10
     assert stored(tmp_path, "results.json")["design"]["has_shards"] == (adapter != "PromisingShards")

@@ -108,7 +108,7 @@ def test_a_workload_in_the_adapters_file_is_found_and_named_in_the_next_step(per
     done = perform("verify adapter.py:Own --cluster virtual")
     assert done.returncode == 0, done
     assert "no operation was tested" in done.stdout
-    assert re.search("next, look for bugs.* --workload adapter.py:Bumps", done.stdout)
+    assert re.search("next +.* --workload adapter.py:Bumps", done.stdout)
 
 
 def test_a_workload_that_needs_a_checker_gets_lines_and_a_command_that_work(perform, tmp_path):

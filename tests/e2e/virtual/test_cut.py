@@ -80,7 +80,7 @@ def test_a_failure_that_needs_time_survives_the_cut(cli, options, shows_at_s):
     assert read_results(run_dir).facts.is_exact
     done = cli("replay", run_dir, "--json")
     assert done.json["outcome"] == "identical", done
-    assert "exact:" in done.stderr
+    assert "two runs of this plan had the same history" in done.stderr
     replayed = read_plan(Path(done.json["run_dir"], "plan.json"))
     assert shows_at_s < replayed.config.time_limit_s < 1.5 * shows_at_s + 3
     assert replayed.final
@@ -88,7 +88,7 @@ def test_a_failure_that_needs_time_survives_the_cut(cli, options, shows_at_s):
 
 
 def test_a_lost_write_that_only_the_final_reads_show_is_cut_too(cli):
-    run_dir = failing_run(cli, "--workload", "set", "--system-option", "forgets_at_s=2", "--time-limit", 20)
+    run_dir = failing_run(cli, "--workload", "set", "--system-option", "forgets_at_s=0.8", "--time-limit", 20)
     facts = read_results(run_dir).facts
     assert facts.cut.end_ms < 5_000
     assert facts.is_exact

@@ -55,7 +55,7 @@ def run(cli, tmp_path):
 def test_a_failure_replays_exactly_until_its_program_changes(cli, run, tmp_path):
     done, run_dir = run(*FORGETS)
     assert done.returncode == 1
-    assert "\nexact: two runs" in done.stdout
+    assert "exact    two runs" in done.stdout
     assert "tcp 7000" in (run_dir / "trace.json").read_text()
 
     stopped = cli("replay", run_dir, "--until", "0.3s", cwd=tmp_path.parent)
@@ -67,7 +67,7 @@ def test_a_failure_replays_exactly_until_its_program_changes(cli, run, tmp_path)
     write_server(tmp_path, "sys.argv[3] = 'none'")
     fixed = cli("replay", run_dir, "--tries", 1, cwd=tmp_path)
     assert fixed.returncode == 2
-    assert "replay: db.py has changed" in fixed.stdout
+    assert "db.py has changed" in fixed.stdout
     assert "likely source: the changed program" in fixed.stdout
 
 
@@ -80,7 +80,7 @@ def test_a_failure_that_does_not_repeat_names_the_node(run):
         on_start=by_real_state + "[(key, random.getrandbits(40)) for key, _ in entries]", adapter="Store"
     )
     assert done.returncode == 1
-    assert "not exact: a second run" in done.stdout
+    assert "not exact  a second run" in done.stdout
     assert "n1 sent different bytes, to clients (tcp 7000)" in done.stdout
     assert (" s n1 sent " in done.stdout, "the source is not known" in done.stdout) == (True, True)
 
@@ -208,4 +208,4 @@ def test_a_pytest_test_runs_on_virtual_time(tmp_path):
         [sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
     assert (done.returncode, "assert 1 == 2" in done.stdout) == (1, True), done.stdout
-    assert "\nexact: two runs" in next(tmp_path.rglob("report.txt")).read_text()
+    assert "exact    two runs" in next(tmp_path.rglob("report.txt")).read_text()

@@ -44,7 +44,7 @@ def test_a_correct_store_is_valid(run, store):
 @pytest.mark.parametrize("store", tiers([one for one in WRONG if one not in MAPPED], "NoDirectorySync"))
 def test_a_wrong_store_is_invalid_and_exact(run, store):
     done = next(done for seed in range(6) if (done := run(store, seed=seed)).returncode == 1 or seed == 5)
-    assert (done.returncode, "\nexact: two runs" in done.stdout) == (1, True), done.stdout + done.stderr
+    assert (done.returncode, "exact    two runs" in done.stdout) == (1, True), done.stdout + done.stderr
 
 
 @pytest.mark.integration

@@ -64,7 +64,7 @@ def records_of(events):
             continue
         record = pending.pop(event.process)
         record |= {"end": event.time_ns, "status": event.type}
-        if event.type == "ok" and event.value != record["value"]:
+        if event.type == "ok" and repr(event.value) != repr(record["value"]):  # True is not 1
             record["result"] = event.value
         record |= {"error": event.error, "revision": event.revision}
     return [{name: cell for name, cell in record.items() if cell is not None} for record in records]

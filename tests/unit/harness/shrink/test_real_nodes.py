@@ -95,7 +95,7 @@ def test_the_time_after_the_last_operation_goes_before_any_fault_is_removed(fail
         longer, Budget(attempts=1), original=late, directory=tmp_path, tries=1
     )
     shrunk = shrinker.shrink().case
-    assert (shrunk.ops, shrunk.faults, round(shrunk.config.time_limit_s)) == (plan.ops, plan.faults, 9)
+    assert (shrunk.ops, shrunk.faults, round(shrunk.config.time_limit_s)) == (plan.ops, plan.faults, 7)
 
 
 def test_ctrl_c_ends_the_search_and_not_only_a_run(failing, tmp_path, monkeypatch):

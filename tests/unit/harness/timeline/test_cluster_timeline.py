@@ -169,7 +169,7 @@ def test_a_run_in_which_a_node_died_by_itself_is_stored_and_becomes_one_operatio
     result = run_task(Task(Prepared(config), 3))
     assert (result.valid, result.broken) == ("unknown", (CRASH,))
     assert result.run_dir is not None
-    done = cli("shrink", result.run_dir, "--json")
+    done = cli("shrink", result.run_dir, "--json", "--verbose")
     assert done.returncode == 2
     assert json.loads(done.stdout.splitlines()[-1])["operations"] == 1
     assert "CRASH" in done.stderr
