@@ -30,6 +30,11 @@ class Row(NamedTuple):
 Line = Row | str
 
 
+def notes_last(lines: Sequence[Line]) -> list[Line]:
+    """Put the prose of a summary below its rows."""
+    return sorted(lines, key=lambda line: not isinstance(line, Row))
+
+
 class Section(NamedTuple):
     """A paragraph of a screen with several subjects, such as the failures and the suites of a nightly run."""
 

@@ -35,13 +35,11 @@ GUIDES = tuple(
 )  # fmt: skip
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {
-    "README.md": "pysyncobj==0.3.17",
     "docs/sweeps.md": "{wheel}[dask]",
     "docs/simulator.md": "pytest",
 }
 #: Options that are appended to keep a command short; the last occurrence of an option wins.
 SHORTER = {
-    "sweep --cluster virtual --system pysyncobj": "--jobs 1",  # it needs all its seeds, and stops by itself
     "sweep --budget": "--budget 2s --jobs 1",
     "sweep --": "--seeds 0:2 --time-limit 20 --jobs 1",
     "nightly": "--budget 10s --jobs 1",
@@ -50,7 +48,7 @@ SHORTER = {
 }
 #: The commands that end with exit code 1, and those that ask a question; all others must end with 0.
 INVALID = re.compile(
-    r"--bug |pysyncobj|splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=E17|scan_last="
+    r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=E17|scan_last="
 )
 AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
@@ -66,6 +64,11 @@ def commands(page):
     text = re.sub(r"\\\n\s*", "", (ROOT / page).read_text())
     # `confirm` needs a saved failure; tests/e2e/nightly/test_red_to_green.py runs it.
     return re.findall(r"^(?:\$ |    )((?:splitbrain|pytest) (?!confirm).*?)(?: +#.*)?$", text, re.MULTILINE)
+
+
+def findings():
+    """Return the command that replays each saved finding."""
+    return [command for command in commands("docs/findings.md") if command.startswith("splitbrain replay ")]
 
 
 def exit_code(command):

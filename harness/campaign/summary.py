@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.errors import JSON_VALID, Valid
-from splitbrain.harness.rows import Line
+from splitbrain.harness.rows import Line, notes_last
 from splitbrain.harness.verdict import gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 
@@ -67,7 +67,9 @@ class Summary:
             return [*self.checklist.overview(), *hints, *self.checker_error]
         listed = gaps.gaps_of(self.exercise, is_campaign=True) if self.exercise.profile else []
         untested = reach.untested_lines(listed, "--verbose")
-        return [*self.checklist.overview(), *self._pass_lines(), *untested, *hints, *self._caveats()]
+        return notes_last(
+            [*self.checklist.overview(), *self._pass_lines(), *untested, *hints, *self._caveats()]
+        )
 
     def unknowns(self) -> Sequence[str]:
         """Return the reasons why the seeds together are no pass, although none of them is invalid."""

@@ -9,6 +9,9 @@ suite          Half a fix can pass all of those, and leaves a bug of an unknown 
                If a kind of seed has a short form, that takes a part of its number. Whole seeds must still be
                enough to show the bug at the rate at which the suite has, since an edit may only have delayed it.
                They must also draw each listed value of each option.
+
+A kind whose trials keep failing in another way is left out, and so is a saved plan that gets no verdict. The failure
+stays open if the suite's own seeds get none.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from splitbrain.harness.record.check_kinds import check_kind
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
-from splitbrain.harness.rows import Line, Row
+from splitbrain.harness.rows import Line, Row, notes_last
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.verdict import exercise, gaps, judge, reach, report
 from splitbrain.harness.verdict.checks import Check
@@ -113,7 +113,7 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
     if results.verdict == "valid":
         lines += _coverage(execution)
     lines += [*notes, *report.node_clock_lines(facts), *repeatability]
-    return sorted(lines, key=lambda line: not isinstance(line, Row))
+    return notes_last(lines)
 
 
 def _operations(execution: Execution) -> str:

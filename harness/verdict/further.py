@@ -8,6 +8,9 @@ simplest cycles. So the first anomaly that they name is added to their option `a
     check 1   allows nothing                                  names G1a first, a read of an aborted write
     check 2   allows G1a                                      names G-single, a cycle of dependencies
     check 3   allows G-single too, and its general forms      is valid, so there is no third bug
+
+The checkers of models continue past an anomaly by dropping what it explains: a stale read explains the like reads of
+its key, a wrong read of an object all its reads, and a wrong update all that follows on that object.
 """
 
 from __future__ import annotations

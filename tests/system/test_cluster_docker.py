@@ -124,9 +124,9 @@ def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path
     done = make_docker(tmp_path, "--seed", "1")
     assert done.returncode == 0, done.stdout + done.stderr
     golden("tests/golden/pass-docker.txt", whole_output(done.stdout))
-    assert re.search(r"reached the same verdict on (\d+) of \1 keys", done.stdout)
+    assert "a second checker agrees;" in done.stdout
     assert re.search(
-        r"confirmed by a probe: latency [1-9].*, partition [1-9].*\n  partitions are injected with tc",
+        r"injected: latency, partition.*; a probe confirmed all\n +partitions are injected with tc",
         done.stdout,
     )
     for page in ("README.md", "docs/how-a-test-works.md", "docs/docker.md"):

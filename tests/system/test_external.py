@@ -91,7 +91,7 @@ def test_a_stored_failure_replays_only_on_nodes_that_are_named_again(replicated_
     for command in ("replay", "shrink"):
         refused = cli(command, "store/latest", cwd=tmp_path)
         assert (refused.returncode, " ".join(servers.nodes) in refused.stderr) == (254, True), refused
-    printed = re.search(r"replay it: splitbrain (.*)", result.stdout)[1]
+    printed = re.search(r"replay +splitbrain (.*)", result.stdout)[1]
     assert printed in (tmp_path / "store/latest/report.txt").read_text()
     assert cli(*shlex.split(printed), cwd=tmp_path).returncode == 1
     moved = [word.replace(LOCAL, "localhost") for word in servers.nodes]

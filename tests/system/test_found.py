@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import re
 import shutil
@@ -79,23 +80,24 @@ def test_redis_gives_a_user_the_page_of_another(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_pysyncobj_fails_as_the_readme_shows(cli, tmp_path, host_tracer):
+def test_pysyncobj_fails_as_the_manual_shows(cli, tmp_path, host_tracer):
     """The development tools include that version."""
-    (sweep,) = (one for one in manual.transcripts("README.md") if "pysyncobj" in one.command)
+    (sweep,) = (one for one in manual.transcripts("docs/findings.md") if " sweep " in one.command)
     printed = cli(*sweep.command.split()[1:], cwd=tmp_path).stdout
     # Which run fails first, and with which events, depends on the installation.
     lines = ["..." if re.match(r" *\d", line) else line for line in sweep.lines]
     sweep._replace(lines=[line for line, _ in itertools.groupby(lines)]).assert_matches(
         printed, any_numbers=True
     )
-    assert cli("replay", printed.split()[-1], "--json", cwd=tmp_path).json["outcome"] == "identical"
+    assert (
+        cli("replay", re.search("splitbrain shrink (.*)", printed)[1], "--json", cwd=tmp_path).json["outcome"]
+        == "identical"
+    )
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(
-    "command", manual.commands("docs/findings.md"), ids=lambda command: Path(command).name
-)
+@pytest.mark.parametrize("command", manual.findings(), ids=lambda command: Path(command).name)
 def test_a_finding_replays_in_another_directory(command, tmp_path, monkeypatch, host_tracer):
     system = Path(command).name.partition("-")[0]
     if system in PROGRAMS and shutil.which(PROGRAMS[system]) is None:
@@ -113,11 +115,14 @@ def test_a_finding_replays_in_another_directory(command, tmp_path, monkeypatch, 
             pytest.skip(f"no build of {system}; see examples/splitbrain.toml")
         (checkout / "build").symlink_to(ROOT / "build")
     done = subprocess.run(
-        [sys.executable, "-m", *command.split()], cwd=checkout, capture_output=True, text=True, check=False
+        [sys.executable, "-m", *command.split(), "--json"],
+        cwd=checkout,
+        capture_output=True,
+        text=True,
+        check=False,
     )
-    assert (done.returncode, "the failure was reproduced" in done.stdout) == (1, True), (
-        done.stdout + done.stderr
-    )
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert json.loads(done.stdout)["reproduced"] == 1
 
 
 @pytest.mark.long

@@ -155,8 +155,7 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, mo
         done = cli("replay", found["directory"], *options, cwd=clone)
         return done.returncode, conclusion_of(done)
 
-    code, conclusion = replay()
-    assert (code, conclusion.startswith("the failure was reproduced in 1 of ")) == (1, True)
+    assert cli("replay", found["directory"], "--json", cwd=clone).json["reproduced"] == 1
     (clone / "cases.py").write_text("async def rare(sim):\n    pass\n")
     assert replay("--tries", "5") == (0, "the failure was not reproduced in 5 tries")
     seed = json.loads(Path(found["directory"], "plan.json").read_text())["seed"]

@@ -41,7 +41,7 @@ def test_a_pass_states_what_it_did_not_reach(cli, tmp_path):
     options = ("--fault", "failpoint", "--system-option", "defect=scratch-files", "--seed", 1)
     done = cli("run", *STORE, *SHORT, *options, cwd=tmp_path)
     assert (done.returncode, "untested  " in done.stdout) == (0, True), done
-    assert "power losses" in (tmp_path / "store/latest/report.txt").read_text()
+    assert "no node lost its unsynced data" in (tmp_path / "store/latest/report.txt").read_text()
     assert "no file was truncated, renamed or removed" in (tmp_path / "store/latest/report.txt").read_text()
     reach = results_in(tmp_path / "store/latest")["reach"]
     assert 0 < reach["sites_crashed"] < reach["sites_seen"] < 15

@@ -61,7 +61,7 @@ def test_run_and_replay_confirm_every_key(cli, options):
         result = cli(*command)
         assert result.returncode == 0
         check = next(iter(json.loads(Path("store/latest/results.json").read_text())["checks"].values()))
-        assert f"on {check['keys']} keys; a second checker agrees;" in result.stdout
+        assert f"on {check['keys']} keys; a second checker agrees" in result.stdout
 
 
 @pytest.mark.integration

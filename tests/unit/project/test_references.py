@@ -84,7 +84,7 @@ def test_the_indexes_name_every_example_and_benchmark():
 
 
 def test_each_finding_is_a_saved_failure_with_a_suite():
-    named = [ROOT / command.split()[-1] for command in manual.commands("docs/findings.md")]
+    named = [ROOT / command.split()[-1] for command in manual.findings()]
     assert sorted(named) == corpus.directories(ROOT / "examples/failures")
     suites = tomllib.loads((ROOT / "examples/splitbrain.toml").read_text())["suites"]
     assert {corpus.read_record(folder).suite for folder in named} == set(suites)
