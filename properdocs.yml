@@ -4,10 +4,16 @@ docs_dir: docs
 site_dir: build/site
 use_directory_urls: false
 theme:
-  name: mkdocs
-  highlightjs: false
-  color_mode: auto
-  navigation_depth: 2
+  name: material
+  font: false  # the default fonts come from another host
+  features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: {icon: material/weather-night, name: Switch to dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: {icon: material/weather-sunny, name: Switch to light mode}
 extra_css: [site.css]
 hooks: [docs/site_hooks.py]
 exclude_docs: |
@@ -15,6 +21,8 @@ exclude_docs: |
 markdown_extensions:
   - toc:
       permalink: true
+  - pymdownx.highlight
+  - pymdownx.superfences
 validation:
   nav: {omitted_files: warn, not_found: warn}
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
 from properdocs.structure.files import File, Files
 from properdocs.structure.pages import Page
-from properdocs.structure.toc import AnchorLink
 
 ROOT = Path(__file__).parents[1]
 ROOT_PAGES = {
@@ -44,22 +42,3 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
         return f"`{path}`" if path.endswith(text.strip("`/")) else f"{text} (`{path}`)"
 
     return CODE_OR_LINK.sub(on_site, markdown)
-
-
-def on_page_content(html: str, page: Page, **_: Any) -> str:
-    """Give each numbered heading an id that starts with a letter, and keep its usual id for links.
-
-    The theme uses the sidebar's links as CSS selectors. One such as `#1-echo` is invalid, and stops the script that
-    styles the tables and handles the keyboard.
-    """
-    for heading in _headings(page.toc):
-        if heading.id[:1].isdigit():
-            old_id, heading.id = heading.id, f"section-{heading.id}"
-            html = html.replace(f' id="{old_id}">', f' id="{heading.id}"><a id="{old_id}"></a>')
-    return html
-
-
-def _headings(level: Iterable[AnchorLink]) -> Iterator[AnchorLink]:
-    for heading in level:
-        yield heading
-        yield from _headings(heading.children)

@@ -1,4 +1,4 @@
-"""A result fits one screen, says each thing once, and ends with the verdict and the next step."""
+"""A result fits one screen, says each thing once, and ends with the verdict."""
 
 import io
 import json
@@ -9,6 +9,7 @@ import pytest
 
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
+from splitbrain.harness.rows import Row
 from tests.tiers import STALE_READ
 
 WEAK_SCENARIO = """
@@ -77,6 +78,41 @@ def test_a_night_with_two_failures_fits_two_screens(cli, limit_shrinking, inline
     assert lines[-1].startswith("INVALID  ")
     replay = next(line for line in lines if line.startswith("  replay "))
     assert cli(*shlex.split(replay.partition("splitbrain ")[2])).returncode == 1
+
+
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
+
+
+@pytest.mark.parametrize("width", [60, 80, 120])
+def test_a_terminal_wraps_prose_at_words_and_a_pipe_does_not(monkeypatch, width):
+    monkeypatch.setenv("COLUMNS", str(width))
+    prose, command = "no update succeeded for 6.6 s, " * 6, "splitbrain sweep" + " --fault partition" * 8
+    rows = Row("outage", prose.strip()), Row("next", f"try more seeds: {command}")
+    terminal, pipe = Terminal(), io.StringIO()
+    for file in (terminal, pipe):
+        Console(file=file, color_system=None).show_rows(*rows)
+    assert len(pipe.getvalue().splitlines()) == len(rows)
+    assert terminal.getvalue().split() == pipe.getvalue().split()
+    *lines, last = terminal.getvalue().splitlines()
+    assert max(map(len, lines)) <= width
+    assert last.strip() == command
+
+
+def test_only_the_violating_row_is_red():
+    screen = io.StringIO()
+    Console(file=screen, force_terminal=True, color_system="standard").show(
+        "write 1", "read 2  <== violation"
+    )
+    assert screen.getvalue() == "write 1\n\x1b[31mread 2  <== violation\x1b[0m\n"
+
+
+def test_replay_without_a_stored_run_lists_the_saved_failures(cli):
+    Path("failures/lost-write").mkdir(parents=True)
+    Path("failures/lost-write/failure.json").touch()
+    done = cli("replay", "latest")
+    assert (done.returncode, "failures/lost-write" in done.stderr) == (254, True), done
 
 
 def test_progress_on_a_terminal_is_one_line_that_is_erased(monkeypatch):

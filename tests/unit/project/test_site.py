@@ -39,12 +39,13 @@ def test_the_site_builds(copy):
     assert "Clients (<code>harness/run/worker.py</code>)" in index
 
     tutorial = (copy / "site" / "tutorial.html").read_text()
-    sidebar = re.findall(r'href="#([^"]+)" class="nav-link"', tutorial)
-    assert sidebar
-    for anchor in sidebar:
-        assert anchor[0].isalpha(), "the theme uses it as a CSS selector"
-        assert f'id="{anchor}"' in tutorial
     assert 'id="3-shrink-the-failure"' in tutorial, "other pages link to it"
+    assert '<span class="k">class</span>' in tutorial, "code has syntax colours"
+    for page in (copy / "site").rglob("*.html"):
+        loaded = re.findall(
+            r'<(?:script|link|img)\b[^>]* (?:src|href)="((?:https?:)?//[^"]*)', page.read_text()
+        )
+        assert loaded == [], "the site loads nothing from other hosts"
 
 
 @pytest.mark.integration
