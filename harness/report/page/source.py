@@ -91,7 +91,7 @@ class Source:
         reigns: the periods in which nodes were the leader.
         figures: pictures of counterexamples, by check.
         story: the timeline that `shrink` wrote.
-        notes: how the history was read, and how its checker was chosen.
+        notes: how the history was read and its checker chosen, or which guess kept a run from a check.
         failure_us: the time of the failure, if that is known.
         messages: the last messages before the failure.
         is_changed: whether the history was modified after it was checked; the results say nothing about it.
@@ -324,6 +324,7 @@ def read(run_dir: Path) -> Source:
     else:
         end_us = max(length_us, table.end_us)
 
+    guess = results.details.get("exercised", {}).get("guess") if results and results.valid is True else ""
     bisected = None
     failure_excerpt = None
     if failure is not None:
@@ -342,6 +343,7 @@ def read(run_dir: Path) -> Source:
         bands=bands_of(faults, end_us / 1e6),
         figures=figures,
         story=_text(run_dir / files.STORY),
+        notes=[guess] if guess else [],
         failure_us=failure_us,
         messages=trace.messages,
         is_changed=is_changed,

@@ -1,4 +1,4 @@
-"""Each next step is performed as printed: its command tests the same system, and its gap closes."""
+"""The next step of a pass is performed as printed, and tests the same system."""
 
 import json
 import re
@@ -90,47 +90,21 @@ def perform(cli, tmp_path):
     return lambda line: cli(*shlex.split(line), cwd=tmp_path)
 
 
-def steps_in(done):
-    return re.findall(r"^ *(next, .*)$", done.stdout, re.MULTILINE)
-
-
-def not_tested(summary):
-    """Return the titles of the gaps that more seeds would not close."""
-    (campaign,) = summary.get("suites", [summary])
-    gaps = (campaign["reach"] or {}).get("not_tested", [])
-    return [gap["subject"] for gap in gaps if gap["cause"] != "seeds"]
-
-
 @pytest.mark.parametrize(("system", "command"), CASES)
-def test_each_step_tests_the_same_system_and_closes_its_gap(perform, tmp_path, system, command):
+def test_the_one_next_step_tests_the_same_system(perform, tmp_path, system, command):
     (tmp_path / "my.toml").write_text(f'{SETTINGS[system]}budget = "5m"\nruns = 1\n')
     done = perform(COMMANDS[command])
     assert done.returncode == 0, done
-    steps = steps_in(done)
-    assert steps
-
-    for step in steps:
-        advice, _, line = step.partition(": splitbrain ")
-        if edit := re.search(r", add (.*) to the class (\w+) in ([\w.]+)", advice):
-            lines = "".join(f"    {text}\n" for text in re.findall("`(.*?)`", edit[1]))
-            lines = lines.replace('"THRESHOLD": [DEFAULT, LOW]', '"bug": ["none", "other"]')
-            header = f"class {edit[2]}(Base):\n"
-            (tmp_path / edit[3]).write_text(ADAPTER.replace(header, header + lines))
-        assert line or edit, step
-        line = line or COMMANDS["sweep"]
-        if "--budget" in line:  # one seed shows what the sweep can reach
-            line += " --seeds 1 --jobs 1"
-        followed = perform(f"{line} --json")
-        assert followed.returncode in (0, 1, 2), (
-            followed
-        )  # the server never syncs, so a power loss may fail it
-        summary = json.loads(followed.stdout.splitlines()[-1])
-        if line.startswith("sweep"):
-            assert re.search(rf"-sweep-{system.removesuffix('-on-virtual')}\b", summary["results_file"])
-        else:
-            assert [suite["name"] for suite in summary["suites"]] == ["my"]
-        if advice.startswith("next, to test"):
-            assert [title for title in not_tested(summary) if title in advice] == []
+    (line,) = re.findall(r"^  next +.*: splitbrain (.*)$", done.stdout, re.MULTILINE)
+    if "--budget" in line:
+        line += " --seeds 1 --jobs 1"
+    followed = perform(f"{line} --json")
+    assert followed.returncode in (0, 2), followed
+    summary = json.loads(followed.stdout.splitlines()[-1])
+    if line.startswith("sweep"):
+        assert re.search(rf"-sweep-{system.removesuffix('-on-virtual')}\b", summary["results_file"])
+    else:
+        assert [suite["name"] for suite in summary["suites"]] == ["my"]
 
 
 @pytest.mark.parametrize("command", ["sweep", pytest.param("nightly", marks=pytest.mark.long)])

@@ -216,6 +216,6 @@ def test_a_real_failure_gets_an_exact_form_which_replay_and_confirm_use(cli, tmp
     assert "FAULT" in (folder / "story.txt").read_text()
     replayed = cli("replay", folder, "--json")
     assert [(form["cluster"], form["outcome"]) for form in replayed.json["forms"]] == [("sim", "identical")]
-    assert f"to run the real form: splitbrain replay {folder} --cluster local" in replayed.stderr
+    assert f"on real time: splitbrain replay {folder} --cluster local" in replayed.stderr
     assert cli("replay", folder, "--cluster", "local", "--tries", 1, "--json").json["cluster"] == "local"
     assert "it recurred on sim" in json.dumps(cli("confirm", "--json").json)

@@ -146,7 +146,7 @@ def test_a_plan_alone_is_run_without_a_history_to_compare_with(stored, cli, tmp_
     code, out, err = cli("replay", edited, "--store", tmp_path / "new", "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert (code, replayed["faults"], replayed["identical"]) == (0, 0, None)
-    assert "replay: " not in err
+    assert "compared" not in err
 
 
 FAULT = {"id": "cut", "start_ms": 2000, "stop_ms": 4000}
