@@ -3,6 +3,9 @@
 It is made from the output of `compose config`, and depends on no container engine. Each replica of a service is a
 *node* of the test, except that a *job*, a service that runs once and exits, has no node.
 
+A service is a job if another waits for its completion. So is one without ports and health check that exits with 0
+before the first fault, which shows only during the run.
+
 >>> shop = from_compose({"services": {
 ...     "api": {"deploy": {"replicas": 2}, "depends_on": {"migrate": {"condition": "service_completed_successfully"}}},
 ...     "migrate": {"depends_on": ["db"]},

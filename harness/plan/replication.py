@@ -1,4 +1,9 @@
-"""Scales the runs that test replication to real servers. Their times are multiples of the failover time."""
+"""Scales the runs that test replication to real servers. Their times are multiples of the failover time.
+
+With a failover of 0.5 s, `leader-changes` lasts 36 failovers, so 18 s, and sends about seven operations in each. A
+slower system gets a longer run with the same number of operations. A rate or a length that the user gave is kept, and
+no run exceeds a rate that was lowered because the system could not keep up.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,11 @@
 
 At the default rate a real database finishes most operations before the next one starts, which hides bugs that need
 concurrent operations on one key. Each load provokes a different kind of conflict.
+
+On `virtual`, a storage run is short, and kills nodes at failpoints. Most write each register only once, so that no
+later write hides a loss. If a Compose file builds some of its services, most runs crash only those. On real time, a
+storage run has the full length, and usually concentrates on one or two default faults. Applications keep their load,
+and so do the workloads of locks, leases, logs and watches.
 """
 
 from __future__ import annotations

@@ -16,6 +16,11 @@ A client library (a *driver*) that is given all hosts may send a request elsewhe
 nothing. So a node without peers counts as serving only if it is seen to send packets while its requests succeed.
 
 The requests stay out of the history. They may have effects, so a run makes them after its final reads.
+
+A silent node counts as a replica if it has the role of a node that serves, if the adapter starts it for clients, or if
+it has the same image and listens on `port`. The second of only two nodes does not, if `client_roles` leaves it out or
+the driver goes to the leader. With `serves_with_majority = False`, a silent node may be a shard without keys. Traffic
+from before the cluster was ready counts, with a note: a standby may copy at its start, and then once a minute.
 """
 
 from __future__ import annotations

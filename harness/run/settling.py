@@ -8,6 +8,10 @@ change the state, as the drain of a queue does. If there is no `is_settled` eith
 
 Trial reads go to one node after another. Nodes that differ, but each keep their state, have settled too: the final
 reads then show the difference (`harness.verdict.agreement`).
+
+With `is_settled`, the wait also ends after three settle times without a change. The state may keep changing for three
+settle times, or for as long as the load lasted if that is longer. After that there are no final reads, and the run is
+unknown. Only a final operation whose name begins with `read` is taken to change nothing.
 """
 
 from __future__ import annotations

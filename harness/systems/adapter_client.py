@@ -14,6 +14,10 @@ refusal, which promises that nothing happened, lets the client try another node.
 
 `call` runs a method of the adapter, which may be a plain function or a coroutine function, and `Errors` summarizes what
 it raises.
+
+After a refusal, a client uses another node for a second. It stays there if it holds a lock or a lease, and in a user's
+workload after any success, because closing the connection could release the lock. A refusal covers one request: if an
+earlier write of the same operation has succeeded, the outcome is "info".
 """
 
 from __future__ import annotations

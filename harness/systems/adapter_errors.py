@@ -8,6 +8,10 @@ An error is *certain* unless a response could have caused it: an adapter that ta
 `KeyError` from a node without a leader. No error of either sort is held against the server, but only a certain one
 shows that a method is broken.
 
+A type that the adapter lists in `refusals`, `aborts` or `fatal_errors` is no programming error, unless it lists
+`Exception` itself. Nor are a driver's subclasses of these types, failed assertions, and decoding errors. In an embedded
+adapter, only an error in a line of the user's class counts.
+
 >>> error = find("n1 is not ready (KeyError: 'term' (from the adapter's `leads`, at mydb.py:31))")
 >>> error, is_certain(error)
 ("KeyError: 'term' (from the adapter's `leads`, at mydb.py:31)", False)

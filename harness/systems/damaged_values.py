@@ -2,6 +2,12 @@
 
 An adapter that decodes with `decode_value` gets that directly. If its own parser raises instead, the exception must
 prove that the value was at fault, and not the message that carried it.
+
+That holds in two cases:
+
+    - In an embedded adapter, `read`, `elements`, `members`, `dequeue` or `drain` raises a decoding error.
+    - `read`, `elements` or `members` cannot parse one of our payloads as JSON or UTF-8. The read is then repeated on
+      the same connection, to rule out a response that a crash cut short.
 """
 
 from __future__ import annotations

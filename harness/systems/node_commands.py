@@ -2,6 +2,9 @@
 
 An adapter calls `Node.run` to run a program on a node. The adapter lives in a separate process, the *clients' process*
 (`harness.systems.serving`), so the command travels to the harness over that process's standard output.
+
+On `compose`, a program that times out is left running. On `virtual`, it shares the node's files, clock and network, but
+does not see its processes, and disk faults do not apply to it.
 """
 
 from __future__ import annotations

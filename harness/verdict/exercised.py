@@ -4,6 +4,10 @@ Such a takeover is a *failover*. Without one, the check is unknown, because the 
 run is one of many, as in a sweep, the check passes with a note, because another run may have a failover.
 
 The check also stores the *figures* of the run: an `Exercise`, which counts all that the run has tested.
+
+No failover is needed if the system has no leader or a fixed primary. Faults may also be too short for a failover of the
+built-in Raft store. Without `--failover`, it needs none if fewer than ten faults hit the leader, or if a run under 10 s
+has default or combined faults.
 """
 
 from __future__ import annotations

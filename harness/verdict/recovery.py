@@ -1,4 +1,14 @@
-"""Whether real nodes recovered after all faults were healed: every node is ready, and reads and writes succeed."""
+"""Whether real nodes recovered after all faults were healed: every node is ready, and reads and writes succeed.
+
+These cases are excused:
+
+    - A node need not become ready if a fault destroyed its data, or that of half of the nodes.
+    - After `failpoint-disk-error`, a node may need one restart before it serves. Other disk faults do not allow that.
+    - Failing final reads are only unknown if a fault destroyed data, or no such read succeeded in the whole run.
+    - Writes may fail if a fault destroyed data, or all writes of the workload are conditional, as with locks.
+    - A failure whose error is a programming error in the adapter is only unknown.
+    - A bare majority may serve only at the second attempt. None is tested under a leader whose data was destroyed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Counts the situations of replication that arose in a run, from what its clients and nodes were seen to do."""
+"""Counts the situations of replication that arose in a run, from what its clients and nodes were seen to do.
+
+A follower lags if it has missed 20 acknowledged writes. A snapshot counts as interrupted only if its receiver logs the
+end after the fault has healed. NATS and PySyncObj log no start, so their faults come too late, and do not count. If all
+connected followers log a match while writes succeed, the pattern is too wide, and no transfer is counted.
+"""
 
 from __future__ import annotations
 

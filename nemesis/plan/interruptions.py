@@ -3,6 +3,10 @@
 A script is a series of *episodes*, each with one such action and the faults that interrupt it. An episode begins only
 when the cluster has recovered from the previous one (`FaultEvent.episode`). Times are multiples of the failover time,
 as in `nemesis.plan.failovers`. A delay on all links makes an action last long enough to be interrupted.
+
+On `virtual`, failpoints also reach inside the receiver of a snapshot. It is killed before it changes a file with `snap`
+in its name, or one step later in each attempt, or one of its threads is held. Some lagging followers restart while they
+are cut off. Otherwise TCP could deliver the missed entries late, and no snapshot would be needed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Compose does the building, so the engine's build cache applies. But the images get names of ours, which end with their
 IDs: `splitbrain-build-SERVICE:ID`. So the user's tags never move, and no project can get the code of another.
+
+Other services and Dockerfiles that name a built image get the new build: in `FROM`, `COPY --from`, `RUN --mount` and
+`additional_contexts`. The exceptions are a name with a digest, and a Dockerfile in a remote context. For each service,
+the engine keeps the six most recently used images, and all of the last day.
 """
 
 from __future__ import annotations

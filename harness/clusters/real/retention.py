@@ -5,6 +5,8 @@ node, because a database leaves hundreds of megabytes. Our own Raft store has no
 
 For a local directory, `tidy` deletes the rest. For another machine, `archive_script` packs the selection there.
 
+On `docker` and `ssh`, the other files are fetched only if the failure is known before the nodes are removed.
+
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
 >>> (directory / "log").mkdir()

@@ -1,4 +1,7 @@
-"""etcd: registers, transactions, leases, locks and watches."""
+"""etcd: registers, transactions, leases, locks and watches.
+
+No other built-in adapter supports the workload `watch`: the watches of Consul and ZooKeeper do not report every change.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""RabbitMQ: quorum queues, with confirmed publishing and acknowledged delivery."""
+"""RabbitMQ: quorum queues, with confirmed publishing and acknowledged delivery.
+
+A run is unknown if a queue can no longer be declared after a fault.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 Each method from `read` on performs one operation of a test on the connection `db`. Values are stored as JSON, which
 `decode_value` reads. A *register* is a key with one value, and `cas` (compare-and-set) changes it only if it is `old`.
 *Refusals* are the errors which mean that a request had no effect.
+
+Any other error leaves the outcome of a write unknown, since Redis rolls back neither a script nor a transaction. Scans
+are not tested on a Redis Cluster, where SCAN covers one node. The default connection speaks RESP2; a subclass's
+`connect` may use `protocol=3` or `decode_responses=True`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The operations of an SQL store, on one table with a row for each key: `SqlTable`, and `SqlSystem` for a server."""
+"""The operations of an SQL store, on one table with a row for each key: `SqlTable`, and `SqlSystem` for a server.
+
+The SQLSTATEs in `ROLLBACK_STATES`, a deadlock of MySQL and a busy SQLite count as rollbacks. Transactions keep the
+isolation level of the driver or the session, unless `begin` has options of its own. On PostgreSQL, MySQL and servers
+with their dialects, `splitbrain verify` reads the level back, and fails if it is weaker than the one that was set.
+"""
 
 from __future__ import annotations
 
