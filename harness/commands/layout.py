@@ -78,7 +78,8 @@ def wrapped(line: str, width: int | None) -> list[str]:
     parts = [first]
     for position, (blanks, word) in enumerate(_WORD.findall(rest)):
         if position and len(parts[-1]) + len(blanks) + len(word) > width:
-            parts.append(margin + word)
+            fits = len(margin) + len(word) <= width  # a long command gets all the room there is
+            parts.append((margin if fits else 2 * INDENT) + word)
         else:
             parts[-1] += blanks + word
     return parts

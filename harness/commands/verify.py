@@ -139,7 +139,7 @@ def main(args: argparse.Namespace) -> int:
     plan = draft.plan(seed=0)
     clusters.check(plan)
     console = Console(stderr=args.json)
-    console.show_subject(subject_line(config, counted(config.nodes, "node"), "checks of its adapter"))
+    console.show_subject(subject_line(config, counted(len(plan.nodes), "node"), "checks of its adapter"))
     findings: list[Finding] = []
     if probe_for(workloads) is None:
         findings.append(WITHOUT_PROBE)
