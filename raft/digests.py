@@ -7,6 +7,8 @@ Theory of operation
     next poll. A server that is never polled computes no digest.
 
     A digest maps each part of the state to its hash, so a comparison can name the part that differs.
+
+``GET /digest`` returns ``{"applied_index": n, "digests": {"n": {"key x": "5d3c", ...}, ...}}``.
 """
 
 from __future__ import annotations

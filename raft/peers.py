@@ -16,6 +16,10 @@ Theory of operation
     retransmission backoff would delay recovery.
 
     The queue for a slow or unreachable peer is bounded, and further messages are dropped. Raft tolerates lost messages.
+
+A peer's addresses are tried in this order: the one with which it was added, that of our own ``--member`` flag, and the
+one that it announces. A connection is closed if a frame exceeds a limit below. If unfinished frames together exceed
+theirs, the oldest connection with one is closed.
 """
 
 from __future__ import annotations

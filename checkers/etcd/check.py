@@ -5,6 +5,9 @@ compares every response and watch event with a model of the store.
 
 A *revision* is etcd's counter of changes to the store; every response names one. A *watch* is a subscription to the
 changes of some keys. An *indeterminate* operation has no response, and may or may not have taken effect.
+
+Reports omit the duration of leases and the requested sort order. So leases are assumed never to expire, and a range may
+be in any order. A watch event may lack the previous value, as after a compaction.
 """
 
 from __future__ import annotations

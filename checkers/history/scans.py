@@ -21,6 +21,11 @@ Keys are compared by their *positions*: bytes that sort as the keys do (`checker
 
 An operation has up to two *events* (`Op`, listed in `History.lines`): an invocation and a completion. Their ``f`` is
 the name of the operation. An error that "has no location" does not name the line of the file; the caller adds that.
+
+A bound that is null or empty is not set, nor is 0 unless the keys are integers. A result may also be a page,
+``{"entries": [...], "more": false}``, or for ``keys`` a list with one value for each key; null is an empty list. A key
+that is listed twice is a violation if scans are atomic. Otherwise the history is refused, since some stores permit
+that.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Builds a history from the operations and events that a user's converter returns (docs/convert.md)."""
+"""Builds a history from the operations and events that a user's converter returns (docs/convert.md).
+
+Times are nanoseconds if they are integers, and otherwise seconds. Whole floats are nanoseconds too if one reaches 4e9,
+or two are 1e7 apart. The indexes of a counterexample count the returned dicts from 0.
+"""
 
 from __future__ import annotations
 

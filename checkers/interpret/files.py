@@ -9,6 +9,9 @@ Rules of this module
     2. `checkers.interpret.building` then does what all formats need: it orders the events, fills in missing processes
        and invocations, and moves keys out of values.
     3. Where a file can be read in two ways, the choice is returned in `History.assumptions`.
+
+A truncated file is never valid. If each record is a whole operation, a missing write may explain what an earlier line
+read, so a violation then counts only if every client went on after it.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ Rules of this module
     1. Every key starts at 0. The transaction -1 holds the writes that were aborted.
     2. The transactions of a session are in the order of their first lines. There is no order between sessions.
     3. A transaction's invocation has the same steps as its completion.
+
+If only the first transaction writes 0, and it does nothing but write 0 to every key, it stands for the initial state.
 """
 
 from __future__ import annotations

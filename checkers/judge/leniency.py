@@ -1,6 +1,9 @@
 """Finds the observations that a model excuses: reads of null, failed comparisons, doubtful flags and revisions.
 
 A strict check tries a model that uses them. If that passes too, they are checked; otherwise they count as unchecked.
+
+For revisions it is also enough that ``revisions:reads=store`` passes, if that check finds no violation without the
+revisions of reads.
 """
 
 from __future__ import annotations

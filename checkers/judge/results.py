@@ -2,6 +2,11 @@
 
 A result *shows the state* if it is a flag, a previous value, a counter or a token. The others, such as status codes,
 revisions and IDs, are beyond every built-in model, and `checkers.judge.usage` counts them.
+
+*Acknowledgments* are the argument, a word such as "OK", and true, except from a removal or an addition to a set. If one
+kind of update always returns null while others return previous values, those nulls count as acknowledgments. A null or
+0 beside results of true, 1 or "OK" may mean that a cas, acquire or release was rejected; if the verdict depends on
+that, the history is refused.
 """
 
 from __future__ import annotations

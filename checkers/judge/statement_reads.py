@@ -7,6 +7,9 @@
 Nothing more is asked of a transaction that did not commit: it may have seen stale values, or a mixture of states.
 Where a rule cannot be decided, the pass gets an `Assumption`, which ``--strict`` asks about.
 A *step* is a triple such as ``("r", key, value)``.
+
+Without initial rows, a row may be older than the log until a commit has written it. If only the times of the statements
+rule out a delete between two inserts, that is a violation only under a model with the prefix ``strong-``.
 """
 
 from __future__ import annotations

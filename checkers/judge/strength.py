@@ -2,6 +2,10 @@
 
 The history is valid, so a result other than the initial state comes from a recorded update. A read of the initial state
 could still have failed if it began after an update of its key had completed, as after a put and a delete.
+
+In transactions, the first 1,000 reads are counted. There is no count if the initial state is a filled collection or is
+not known, as for a user's model. A pass is also weak if every session has only one operation under ``causal``,
+``sequential`` or ``session``.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Suppose that `AtomicScanSearch` has *refuted* three operations: it found no legal order for them. If the graph checker
 finds none either, the verdict is confirmed. If it finds one, the checkers disagree and the verdict becomes unknown.
 If it reaches its limit, the verdict stands, and says that it is not confirmed.
+
+It searches all keys of the counterexample as one object. Under ``revision-register`` the first search may miss an
+order, so there the graph checker must prove any violation.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ when the scan does. Suppose that process 1 lists ``{a: 1}`` while b is absent:
 A history records an operation as two *events*, its invocation and its completion, each with an index. The first part
 keeps the scan's process and indexes. A process has one operation at a time, so each *further* part gets a new process
 and new indexes. `StoreScans.in_recorded_terms` and `StoreScans.as_recorded` translate them back for the user.
+
+With scans, this model takes no ``txn`` and no initial values. A scan's revision must not be lower than that of a key
+which it lists: the checker ``revisions`` tests that, while a model gives only a note.
 """
 
 from __future__ import annotations

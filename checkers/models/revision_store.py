@@ -7,6 +7,9 @@ Rules
     4. A failed cas, or a delete of an absent key, reports either of those two.
     5. All conditions of a transaction, including nested ones, are evaluated before its commands.
     6. If an operation depends on an unknown (`checkers.models.store_origin`), it has an outcome for each answer.
+
+In etcd, a condition on the value of an absent key is always false. Other stores take that value for null, so that
+``!=`` holds. The model accepts either behaviour, but not both in one history. A comparison with null tests for absence.
 """
 
 from __future__ import annotations

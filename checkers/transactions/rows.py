@@ -34,6 +34,9 @@ Calls, steps and statements
         STEP_NAMES   what a list of steps may contain: reads, writes, appends, deletes, scans and deletes of ranges
         STATEMENTS   what a statement may be: the same kinds, and cas (compare-and-set)
         SINGLE       what needs no rewriting, in either place: "r", "read", "w", "write" and "append"
+
+PostgreSQL's ``repeatable read`` lets an insert follow a concurrent delete of its key, which counts as a lost update
+here. A test that inserts each key only once avoids that.
 """
 
 from __future__ import annotations

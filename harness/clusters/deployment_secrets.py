@@ -2,6 +2,11 @@
 
 Only the credential itself is registered, never the URL or the command around it. The names of services, images, users
 and databases are declared public, because a development stack often reuses one of them as its password.
+
+In variables, build arguments and labels, a value is secret if it has a secret's name, or has at least 16 characters and
+a name that ends in `_KEY` or `_SALT`. Switches and paths are not. Commands, health checks and configs are searched for
+credentials in URLs and SQL, and after flags such as `redis-cli -a`. Each line of a Compose secret counts, except for
+certificates.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 A virtual cluster fails some calls as a kernel without them would, and records each. Linux rejects some calls on a FUSE
 disk before they reach the harness, so a node's error message is the only sign of those.
+
+A virtual run is unknown, and not invalid, if a node exits within 3 s of its first refused call and has sent fewer than
+ten responses since (10 ms for a bad memory access). The same holds if the call's error is quoted by the last line
+before an exit, by a panic, by a failed start or recovery, or by an operation that never succeeds. A warning is no
+quotation.
 """
 
 from __future__ import annotations

@@ -14,6 +14,10 @@ that the runs kill one at a time may need an operator if they were down together
 A cluster that neither fails over nor ever holds an election is assumed to have a fixed primary: its failover time is 0.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
+
+A sweep starts this cluster even if both times are given, to see whether the system has a leader; on virtual time, the
+basic check ``no-faults`` may have shown that already. A sweep or a nightly run counts an exit here as the basic check
+``calibration``, and goes on without a restart time.
 """
 
 from __future__ import annotations

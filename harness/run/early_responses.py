@@ -33,6 +33,9 @@ This overestimates what nodes know, so it may miss a wrong response.
 
 A suspect response is not yet a bug: flexible quorums, leases and retries cause harmless ones. So another module,
 `harness.subjects.proofs`, repeats the run with a fault at that moment, to see whether harm follows.
+
+A run is judged up to its first change of members. A read is suspect if it asked no majority, although the first five
+reads of the run did.
 """
 
 from __future__ import annotations

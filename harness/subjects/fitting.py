@@ -11,6 +11,9 @@ Measured times are rounded up to coarse steps and cached for a day, so that a se
 A disruptive fault is one that the system must recover from, such as a partition. A slot is the time for one such fault
 and the recovery after it (`nemesis.plan.timing`). An application is a deployment of different services that depend on
 each other, as opposed to one replicated database.
+
+The time limit grows to at most 10 minutes. A node that starts slowly may still rejoin at once after a partition, so the
+restart time does not stretch a run that restarts no node.
 """
 
 from __future__ import annotations

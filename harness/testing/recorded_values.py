@@ -1,4 +1,9 @@
-"""The JSON form in which `Recorder` writes a value, the same at any depth and in any container."""
+"""The JSON form in which `Recorder` writes a value, the same at any depth and in any container.
+
+Bytes become UTF-8 text, in which a byte that is not UTF-8 becomes U+FDD0 and its hex code. A set becomes a sorted list,
+and a dataclass an object of the fields that it compares. NaN, infinities, and two keys with the same text, such as 1
+and "1", cannot be recorded.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""`Recorder`, which records the operations of an ordinary program by the rules of docs/history-format.md."""
+"""`Recorder`, which records the operations of an ordinary program by the rules of docs/history-format.md.
+
+A thread or task that has recorded an ``acquire`` stays the same client after an ``info``, and so keeps its locks. A
+client's name holds for one operation at a time, in one process: an operation that overlaps another of that name, or
+runs in another process, counts as another client. To share a lock among those, give its owner as the value.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 The *committed log* is the sequence of requests on which the nodes have agreed. The check runs with `--with-log`;
 `checkers.linear.commit_log` has its rules.
+
+The log counts as complete only if the run finished, no invariant was violated, and the last leader had committed an
+entry in its own term. With unmodified servers, entries are collected during the run, and used only if they match the
+leader's final log.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ Rules
        when it may be in an old file, or on a node that misses the delete.
     3. A few writes become deletes, so keys are also deleted under contention, and created again.
     4. A scan covers few keys, because each may hold a large payload.
+
+Three reads in ten become scans of up to 20 keys. The final reads include scans, and cover the deleted keys too.
 """
 
 from __future__ import annotations

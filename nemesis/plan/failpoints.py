@@ -8,6 +8,9 @@ held (suspended) before the injection, and its `hold_ms` is how long the fault t
 
 A run is divided into consecutive *windows*, and the faults of a window are armed together. In a typical window, threads
 are held briefly at random sites, and one visit triggers a kill or a pause.
+
+`failpoint-new` begins with the sites that truncate, rename, remove or sync a file, or that follow such a change. With
+fewer than three nodes it takes only those.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ stands for the node that won the election, and "others" for all other nodes. Eac
 (`Trigger.skip`), so removing one from a plan does not affect the others. Each partition leaves a majority of all nodes
 connected. If no election follows, it ends after `CUT_SHARE_MAX` of the *episode*, the period in which the script is
 armed.
+
+Scenarios and Maelstrom nodes report no elections, so there a plain fault takes the place of a script, and a note names
+it.
 """
 
 from __future__ import annotations

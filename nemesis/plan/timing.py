@@ -5,6 +5,9 @@ faults, a system that needs 10 s would never fail over, and one that needs 10 s 
 schedule that is drawn with a `Timing` has faults that outlast a failover, and gaps in which the system recovers and
 then serves clients. An *episode* is one fault, or a quick series of faults, between two such gaps.
 
+Most faults last 1.5 to 2.5 failovers. The first partition and the first kill hit the leader, and the first power loss
+hits all nodes.
+
 >>> slow = Timing(failover_ms=10_000, restart_ms=4_000)
 >>> slow.scale, slow.slot_ms
 (50.0, 45000.0)

@@ -7,6 +7,10 @@
 An operation with an error counts as failed or indeterminate, which constrains nothing. If the error means that the key
 was absent, or that the value differed, a violation could pass. That reading is the stricter one, so it is tried on a
 pass. A sentinel such as -1 counts as a value, so its other reading is tried on a violation.
+
+An error such as ``E17`` suggests neither meaning. It is tried as an absent key only if the file has no statuses,
+reports absent keys in no other way, and has no put, add or enqueue that fails with it too. The same holds for a
+mismatch of a cas. Below splitbrain's own header, errors are not tried, but counted as unchecked.
 """
 
 from __future__ import annotations

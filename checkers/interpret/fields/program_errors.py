@@ -2,6 +2,10 @@
 
 A timeout says nothing about the data. A ``TypeError`` or a ``JSONDecodeError`` is often the only trace of a lost or
 damaged value, so a strict check must not drop its operation. An unfamiliar text counts as the error of a driver.
+
+A general error such as ``ValueError`` is refused too, unless the outcome is ``fail`` or the message names an outage.
+Words in the operation's key, in a path or between quotes do not count. A ``fail`` whose error ends in ``(declared
+definite)`` passes.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@ the nodes' timers have run too fast.
 
 A node that has not blocked for `POLLING_S` is assumed to poll its input in a busy loop. The run no longer waits for it
 to become idle, and treats it as having a timer.
+
+If the drift exceeds 5% of the run, the report warns, and omits the count of messages per operation.
 """
 
 from __future__ import annotations

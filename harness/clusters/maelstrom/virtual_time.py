@@ -6,6 +6,9 @@ its timeouts is due.
 
 A node that connects a socket is *external*: it talks to something that runs on real time. From then on the run is no
 faster than real time, and the node gets a step every `EXTERNAL_STEP_US`.
+
+Timers fire up to 10 ms late, as the seed chooses. On a busy machine, a run may not replay exactly in a container that
+forbids `pidfd_getfd`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A container combines a `Host` (the simulated machine, whose tracer runs the programs), a `ContainerView` (its mounts),
 and a `Blueprint` (its settings, such as the user and the health check).
+
+The server is not process 1, although without `init` it ignores signals as process 1 does. Links, sockets and files of
+bind mounts seem to belong to whichever user looks at them, and `/proc` shows every process as root.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ During a sync the calling thread is *held* (suspended) for a simulated delay. Th
 and only for the writes that preceded its start.
 
 The path of a `DiskCall` begins with a digit, the index of its directory: "0/wal/1.log" is in the first directory.
+
+Writes through a mapping are not seen. So if a node has a writable shared mapping, a power loss discards nothing and
+makes the run unknown, unless the file is among the adapter's `volatile_files`. `copy_file_range` and `splice` into a
+file fail, and programs then copy by themselves.
 """
 
 from __future__ import annotations

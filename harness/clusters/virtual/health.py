@@ -7,6 +7,9 @@ own, so it must not run earlier than it would under Docker.
         +-------------------------------+-- `retries` failures in a row --^
 
 While a container is starting and within its start period, failures do not count, and `start_interval` is the interval.
+
+A field that the Compose file leaves out comes from the image's `HEALTHCHECK`, or has the default of Docker 25. The
+schedule begins again at each start. The calls of a probe are not sites for failpoints.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ more host, `CLIENTS`, runs the adapter's clients. Each host has a *view*, the mo
 In a view, `DATA` is the path of the node's data directory, and `PRIVATE` that of the harness's own files.
 
 `self.fuse`, of the base class, manages power loss and disk errors. Here it drives a `VirtualDisk` instead of FUSE.
+
+To save steps, the monitor thread of a Go program wakes every 1 to 10 ms instead of every 20 us, and only after 200 ms
+while it has nothing to do. A restart costs more if the adapter has several commands, a `user`, or an `LD_` variable.
 """
 
 from __future__ import annotations

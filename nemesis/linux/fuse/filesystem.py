@@ -13,6 +13,9 @@ and sends the dirty pages of a mapping as ordinary writes: on `msync`, on `fsync
 libfuse does not remove a file that is open: it renames it to `.fuse_hiddenN`, and unlinks that later. Such a name would
 keep its directory from being removed, and could survive a power loss. So here the file is removed at once, and the
 hidden name leads to a descriptor.
+
+A write with `O_DSYNC` syncs the whole file. So does `msync`, for each shared mapping, unless the file was opened with
+`O_RDONLY`. The kernel's own writeback makes everything durable, like `sync`.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ harness can *hold* (block) a chosen sync, in order to cut the power just before 
 
 The kernel lets a process neither die nor stop while a FUSE server works on one of its calls. So after sending a signal
 to a node, the harness ends the waiting calls: with `Gate.abort` after a kill, or `Gate.let_pass` after a pause.
+
+Most planned power losses wait for a sync in that way, which exposes early acknowledgements and missing barriers. A
+node's first power loss discards all unsynced writes, unless it interrupts a sync.
 """
 
 from __future__ import annotations

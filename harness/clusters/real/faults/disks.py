@@ -8,6 +8,13 @@ A power loss has two parts. First the rule `lose_unsynced` is set, and then the 
 
 An *incarnation* is one process of the node. `RealNode.expose` records that a fault has affected it, from an offset in
 its log on; that may excuse a later panic or exit.
+
+After a failed sync, the node runs on a healthy disk for 1 to 5 s, in which it can retry or make a checkpoint. Then it
+is restarted without the dropped writes. Later writes can also repair the damage, so after such a delay its next failed
+sync restarts it at once.
+
+A node that outlives a write error is restarted before the final reads, unless it persists no data. That is also left
+out if no write has succeeded since the fault, because a restart could hide a hang.
 """
 
 from __future__ import annotations
