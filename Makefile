@@ -96,7 +96,7 @@ SCREENSHOT := chromium --headless --no-sandbox --hide-scrollbars --disable-backg
   --disable-component-update "file://$(CURDIR)/build/pictures/latest/report.html"
 pictures: $(VENV)/.kernels  ## the manual's two pictures of a report
 	$(BIN)/splitbrain run --bug stale-read --seed 1 --store build/pictures || [ $$? = 1 ]
-	$(SCREENSHOT) --window-size=1200,875 --screenshot=docs/failure.png
+	$(SCREENSHOT) --window-size=1200,1010 --screenshot=docs/failure.png
 	$(SCREENSHOT) --window-size=1280,1450 --screenshot=docs/report.png
 
 format: $(VENV)/.dev

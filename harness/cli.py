@@ -122,7 +122,10 @@ class _Parser(argparse.ArgumentParser):
         if unknown and self.prog == "splitbrain":
             from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
 
-            close = get_close_matches(unknown[1], COMMANDS, n=1)
+            from splitbrain.harness.commands.mistakes import OTHER_COMMANDS  # noqa: PLC0415
+
+            counterpart = OTHER_COMMANDS.get(unknown[1])
+            close = [counterpart] if counterpart else get_close_matches(unknown[1], COMMANDS, n=1)
             message = f"unknown command {unknown[1]!r}" + (f" (did you mean {close[0]!r}?)" if close else "")
         see = " See" if message.endswith("?") else "; see"
         write_error(f"{self.prog}: {_without_secrets(message)}{see} {self.prog} --help")

@@ -1,4 +1,4 @@
-"""The message for an option that a command lacks: it is misspelt, or is one of Jepsen or Maelstrom."""
+"""The message for an option or a command that we lack: it is misspelt, or is one of another tool."""
 
 from __future__ import annotations
 
@@ -28,6 +28,14 @@ COUNTERPARTS = {
 }
 #: For options that only another command has.
 COMMANDS = {"--seeds": "sweep --seeds", "--test-count": "sweep --seeds", "--bin": "maelstrom --bin"}
+#: Our counterpart of commands that other tools have.
+OTHER_COMMANDS = {
+    "ls": "store list",
+    "list": "store list",
+    "show": "store show",
+    "test": "run",
+    "analyze": "check",
+}
 _SIMILARITY_MIN = 0.75
 
 
@@ -38,6 +46,8 @@ def unrecognized(words: Sequence[str], flags: Collection[str], common_flags: Col
     'unknown option --sed; did you mean --seed?'
     >>> unrecognized(["--nemesis=kill"], ["--fault"], [])
     'unknown option --nemesis; here it is --fault'
+    >>> unrecognized(["--junitxml", "out.xml"], [], [])
+    'unknown option --junitxml; `splitbrain nightly` writes nightly/junit.xml'
     >>> unrecognized(["seed", "1"], ["--seed"], [])
     'unrecognized arguments: seed 1'
     """
@@ -47,6 +57,8 @@ def unrecognized(words: Sequence[str], flags: Collection[str], common_flags: Col
     counterpart = COUNTERPARTS.get(typed, "")
     if counterpart.partition(" ")[0] in flags:
         return f"unknown option {typed}; here it is {counterpart}"
+    if typed.startswith("--junit"):
+        return f"unknown option {typed}; `splitbrain nightly` writes nightly/junit.xml"
     if typed in COMMANDS:
         return f"unknown option {typed}; use `splitbrain {COMMANDS[typed]}`"
     spelled = f"--{typed.lstrip('-').replace('_', '-').lower()}"

@@ -71,6 +71,10 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(f"seed is {args.seed}; give a whole number from 0 to {MAX_SEED}")
     jobs = pool.job_count(args.jobs)
     file = args.settings or settings.default_file()
+    if args.settings is None and not file.exists():
+        raise ConfigError(
+            f"config file {file} does not exist; write one as `splitbrain docs nightly` shows, or name yours"
+        )
     nightly_settings = settings.read(file, budget=args.budget, only=args.suite, shard=args.shard)
     relocation.require_failures_in_place(nightly_settings)
     settings.prepare_clusters(nightly_settings.suites)

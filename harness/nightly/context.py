@@ -238,7 +238,7 @@ class NightContext:
         duration = rough_duration(seconds)
         is_over = time.monotonic() + seconds > self.time_at(1.0)
         remark = "; that exceeds --budget, and the next `confirm` of this code continues" if is_over else ""
-        return f"{counted(count, 'more trial')} must pass, which will take about {duration}{remark}"
+        return f"{counted(count, 'more trial')} must pass, which at a first guess takes {duration}{remark}"
 
     def _write_evidence(self) -> None:
         """Save the record of each failure that was rechecked or seen, if it has changed since it was last written."""

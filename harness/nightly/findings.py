@@ -206,14 +206,14 @@ class Finding:
         """The notes, with its other signatures, or else with what its passing trials have covered and what not."""
         if self.state not in ("not-reproduced", "fixed"):
             listed = ", ".join(f'"{signature}"' for signature in self.other_signatures)
-            also = f"its plan also shows {listed}, which an entry for its folder in [accept] covers too"
+            also = f"its run also fails with {listed}; if you accept this failure, you accept that too"
             return [*self.notes, also] if listed else self.notes
         counts: dict[str, list[str]] = {}
         for kind in self.kinds:
             if not self.quotas[kind.name]:  # all seeds of this short kind are needed whole
                 continue
             title = f"{_noun_of(kind)}s on {kind.config.cluster}"
-            quota = f" of {self.quotas[kind.name]}" if self.missing(kind) else ""
+            quota = f" of {self.quotas[kind.name]} needed" if self.missing(kind) else ""
             counts.setdefault(title, []).append(f"{kind.name} ({self.passed(kind)}{quota})")
         return [
             *self.notes,

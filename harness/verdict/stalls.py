@@ -62,7 +62,7 @@ DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a l
 PAUSE_SHARE = 0.4
 TOGETHER_NS = 300_000_000  # two faults that begin within this time are named together
 FAILURES_MIN = 2  # a stall needs so many failed requests at each of its nodes
-BOUND_REMEDY = "to set one for a healthy cluster, add `stall_bound_s = SECONDS` to the adapter"
+BOUND_REMEDY = "to fail a long outage without faults, add `stall_bound_s = SECONDS` to the adapter"
 _START = attrgetter("start_ns")
 
 _Stretch = Sequence[Period]

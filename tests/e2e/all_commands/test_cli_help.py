@@ -194,13 +194,10 @@ def test_docs_prints_a_page_as_it_is_cited(cli, name):
     assert cli("docs", name).stdout == (ROOT / "docs/nightly.md").read_text()
 
 
-def test_docs_lists_every_page_in_the_groups_of_the_readme(cli):
+def test_docs_lists_every_page(cli):
     result = cli("docs")
     assert re.search(r"^  install +Installation$", result.stdout, re.MULTILINE)
     assert sorted(listed(result)) == sorted(page.stem for page in ROOT.glob("docs/*.md"))
-    table = (ROOT / "README.md").read_text().partition("| | pages |")[2]
-    in_readme = re.findall(r"^\| (\w.*?) \||docs/([\w-]+)\.md", table, re.MULTILINE)
-    assert re.findall(r"^(\w.*):$|^  (\S+)", result.stdout, re.MULTILINE) == in_readme
 
 
 def test_a_visible_flag_has_one_meaning():

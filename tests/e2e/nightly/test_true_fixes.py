@@ -97,7 +97,8 @@ def test_passing_trials_count_only_for_their_code(cli, red, monkeypatch):
     (red.user / "imported.c").touch()
     red.commit()
     assert (
-        "more trials must pass, which will take about" in cli("confirm", cwd=red.user).stdout.splitlines()[1]
+        "more trials must pass, which at a first guess takes"
+        in cli("confirm", cwd=red.user).stdout.splitlines()[1]
     )
 
     def passed():

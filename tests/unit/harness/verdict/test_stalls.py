@@ -281,8 +281,12 @@ def longest_outage(*arguments, **keywords):
         ([(19, 35, faults.Loss(aim="all", nodes=NODES, probability=0.3))], {}, "delayed or lost"),
         ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=60_000))], {}, "an earlier fault"),
         ([(26, 27, KILL)], {}, "anew after each further fault"),
-        ([], {"failover_s": 0}, "the primary is fixed; to set one for a healthy cluster, add `stall_bound_s"),
-        ([], {"adapter": "NeedsAll"}, "serves_with_majority = False; to set one"),
+        (
+            [],
+            {"failover_s": 0},
+            "the primary is fixed; to fail a long outage without faults, add `stall_bound_s",
+        ),
+        ([], {"adapter": "NeedsAll"}, "serves_with_majority = False; to fail"),
         ([], {"tries": lambda _, node: node != "n2"}, "did not keep trying every node"),
     ],
 )
