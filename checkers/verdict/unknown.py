@@ -51,7 +51,7 @@ REASONS = {
         "read the end of its log; this is usually a bug in the system",
     ),
     "not-recovered": Reason(
-        "the system did not serve the final reads, or after a fault that measured its recovery",
+        "the system did not serve again, either for the final reads or while its recovery time was measured",
         "read the nodes' logs; if it is only slow, raise `ready_timeout_s` in the adapter",
     ),
     "member-not-added": Reason(

@@ -10,7 +10,7 @@ import splitbrain
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 
-#: The pages, grouped as in README.md. The design decisions in `adr/` are not listed, but can be printed.
+#: The pages, in groups. The design decisions in `adr/` are not listed, but can be printed.
 GROUPS = {
     "Start here": "how-a-test-works install tutorial clusters own-system",
     "Guides: what to test": (

@@ -37,8 +37,8 @@ class Reasons:
         arrows: the explanation as arrows between operations, if it is a cycle. Each says that its `before` must
             precede its `after`. `in_circle` means that an arrow is part of the cycle; the others only justify those.
         endings: the lines to print below the figure: the conclusion for a cycle, and otherwise all of `lines`.
-        mismatches: if there is no cycle, the model's distinct reasons for rejecting the failing operation. Each is a
-            phrase that can follow the name of a process.
+        mismatches: if there is no cycle, the model's distinct reasons for rejecting the failing operation. A user's
+            model may give a whole clause.
     """
 
     lines: Sequence[str] = ()
@@ -53,7 +53,7 @@ def summary_of(reasons: Reasons, operations: Mapping[int, Operation], failing: O
     if not cycle:
         if len(reasons.mismatches) != 1:
             return "no order of these operations explains the results"
-        return f"process {failing.process} {reasons.mismatches[0]}, whatever the order of these operations"
+        return f"process {failing.process}: {reasons.mismatches[0]}, whatever the order of these operations"
     # A stale read is a cycle of two arrows: real time puts a newer operation before the read, and the old value that
     # the read returned forces the read before that operation. The second arrow has the kind "forced".
     forced = [arrow for arrow in cycle if arrow.kind == "forced"]
