@@ -231,10 +231,13 @@ def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapp
     values = {cell, *peer_cells} - {None}
     if len(values) > _CATEGORIES_MAX:
         return False
-    looks_like_failure = suggests_failure(word(cell)) or _is_beside_success_code(cell, values)
+    # A few operations may agree by chance, and a size of 503 bytes is no status.
+    may_be_chance = len(peer_cells) < _CATEGORIES_MAX and _mostly_differ(cells.values())
+    is_failure_word = suggests_failure(word(cell)) and not (may_be_chance and word(cell).isdigit())
+    looks_like_failure = is_failure_word or _is_beside_success_code(cell, values)
     if looks_like_failure and peer_cells.count(cell) < len(peer_cells) / 2:
         return True
-    if _is_label(call, [other for other in calls if id(other) not in suspects], cells):
+    if may_be_chance or _is_label(call, [other for other in calls if id(other) not in suspects], cells):
         return False
 
     if len(peer_cells) < 2:  # too few to have a usual value, so it is compared with all operations
@@ -245,6 +248,12 @@ def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapp
     if usual is None:  # few operations have the field at all
         return 2 * count > len(peer_cells)
     return usual != cell and count > 1 and count >= _USUAL_SHARE * len(peer_cells)
+
+
+def _mostly_differ(cells: Collection[Hashable]) -> bool:
+    """Whether a field has no usual values anywhere in the log, as with sizes, or with labels in a short one."""
+    count = len(set(cells))
+    return count > _CATEGORIES_MAX / 2 and count > min(len(cells) / 2, _CATEGORIES_MAX**2)
 
 
 def _is_label(call: Call, others: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:

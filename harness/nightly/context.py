@@ -237,7 +237,7 @@ class NightContext:
         seconds = sum(seconds for _, seconds in left.values())
         duration = rough_duration(seconds)
         is_over = time.monotonic() + seconds > self.time_at(1.0)
-        remark = "; that exceeds --budget, and the next `confirm` of this code continues" if is_over else ""
+        remark = ", more than --budget allows" if is_over else ""
         return f"{counted(count, 'more trial')} must pass, which at a first guess takes {duration}{remark}"
 
     def _write_evidence(self) -> None:

@@ -202,24 +202,25 @@ class Finding:
         return self.evidence.clean + sum(map(self.missing, self.kinds))
 
     @property
-    def coverage(self) -> list[str]:
-        """The notes, with its other signatures, or else with what its passing trials have covered and what not."""
+    def remarks(self) -> list[str]:
+        """The notes, with its other signatures, or else with what its passing trials have not covered."""
         if self.state not in ("not-reproduced", "fixed"):
             listed = ", ".join(f'"{signature}"' for signature in self.other_signatures)
             also = f"its run also fails with {listed}; if you accept this failure, you accept that too"
             return [*self.notes, also] if listed else self.notes
+        return [*self.notes, *(f"not covered: {name} ({gap.why})" for name, gap in self.uncovered.items())]
+
+    @property
+    def coverage(self) -> list[str]:
+        """The `remarks`, and the passing trials of each kind."""
         counts: dict[str, list[str]] = {}
-        for kind in self.kinds:
+        for kind in self.kinds if self.state in ("not-reproduced", "fixed") else ():
             if not self.quotas[kind.name]:  # all seeds of this short kind are needed whole
                 continue
             title = f"{_noun_of(kind)}s on {kind.config.cluster}"
             quota = f" of {self.quotas[kind.name]} needed" if self.missing(kind) else ""
             counts.setdefault(title, []).append(f"{kind.name} ({self.passed(kind)}{quota})")
-        return [
-            *self.notes,
-            *(f"passed {title}: {', '.join(parts)}" for title, parts in counts.items()),
-            *(f"not covered: {name} ({gap.why})" for name, gap in self.uncovered.items()),
-        ]
+        return [*self.remarks, *(f"passed {title}: {', '.join(parts)}" for title, parts in counts.items())]
 
     @property
     def versions(self) -> str:
@@ -248,7 +249,7 @@ class Finding:
         duration = rough_duration(sum(map(self.seconds_left, self.kinds)))
         return (
             f"{passed} of {counted(self.needed, 'trial')} passed, and the other {left} will take about {duration} on "
-            "one core; the next `splitbrain confirm` goes on from there"
+            "one core"
         )
 
     @property

@@ -28,20 +28,21 @@ def sections(night: Night, *, is_verbose: bool = False) -> Iterator[Section]:
         # That an old fix still holds is no news, unless nothing but the saved failures ran.
         is_routine = finding.state == "passes" and not finding.notes and bool(night.campaigns)
         if finding not in failures and (is_verbose or not is_routine):
-            yield Section([f"{finding.name}: {finding.status_with_versions}"], finding.coverage)
+            remarks = finding.coverage if is_verbose else finding.remarks
+            yield Section([f"{finding.name}: {finding.status_with_versions}"], remarks)
 
     for campaign in night.campaigns:
         yield _suite(campaign, is_verbose=is_verbose)
 
-    remarks = [
+    notes = [
         f'"{key}" in [accept] covered {counted(runs, "run")}'
         for key, runs in sorted(night.accepted_runs.items())
     ]
-    remarks += [*night.notes, *night.problems]
+    notes += [*night.notes, *night.problems]
     if night.interrupted:
-        remarks.append("interrupted; these are the results so far")
-    if remarks:
-        yield Section(remarks)
+        notes.append("interrupted; these are the results so far")
+    if notes:
+        yield Section(notes)
 
 
 def _failure(finding: Finding, *, shows_timeline: bool, is_verbose: bool) -> Section:
@@ -49,7 +50,7 @@ def _failure(finding: Finding, *, shows_timeline: bool, is_verbose: bool) -> Sec
     if shows_timeline:
         prose += [truncate(line, LINE_CHARS) for line in short_story(finding, TIMELINE_LINES) if line]
     rows: list[Line] = [Row("status", finding.status_with_versions)]
-    rows += [Row("", note) for note in finding.coverage]
+    rows += [Row("", note) for note in finding.remarks]
     if finding.run_dir is not None:
         rows.append(Row("report", str(from_here(finding.run_dir) / PAGE)))
     # A failure that was saved can be replayed from its folder, and needs no seed.

@@ -464,6 +464,19 @@ def test_a_label_excuses_nothing(layout, label):
     assert verdict_of(log, layout).valid == "invalid"
 
 
+@pytest.mark.parametrize(
+    ("of_writes", "of_reads"),
+    [((1259, 1819, 3779, 295), (2076, 3091, 3539, 503)), ("kbef", "cccl")],
+    ids=["a size like a status", "labels that agree by chance"],
+)
+def test_few_operations_show_no_usual_value_of_a_field_that_mostly_differs(layout, of_writes, of_reads):
+    log = []
+    for value, (of_write, of_read) in enumerate(zip(of_writes, of_reads, strict=True), 1):
+        log += [op("write", "k", value) | {"x": of_write}, op("read", "k", result=value) | {"x": of_read}]
+    log[-1]["result"] = 1
+    assert verdict_of(log, layout).valid == "invalid"
+
+
 def test_an_exception_to_a_usual_value_is_asked_about(layout):
     log = [record | {"x": "strong"} for record in stale_read_among_many()]
     log[-1]["x"] = "eventual"
