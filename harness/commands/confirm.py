@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands.console import Console
@@ -49,14 +50,15 @@ def main(args: argparse.Namespace) -> int:
     settings.prepare_clusters(suites)
     subject = counted(len(selected), "saved failure")
     console.show_subject(
-        f"trials of {subject} in {from_here(config.failures)}, time budget {config.budget_s:g} s"
+        f"testing a fix with trials (reruns with varied timing) of {subject}, time budget {config.budget_s:g} s"
     )
     with locked(config.artifacts), ProgressLine(console) as progress:
         config = replace(config, suites=suites)
         result = night.confirm(config, {folder.name for folder in selected}, jobs, progress)
     console.show_sections(plain_text.sections(result))
     if result.findings or result.problems:
-        console.show_rows(Row("next", _next_step(result, config)))
+        again = shell_command("splitbrain", *args.arguments)
+        console.show_rows(Row("next", _next_step(result, config, again)))
     console.print_verdict(result.valid, _totals(result))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
@@ -77,13 +79,13 @@ def _totals(result: Night) -> str:
     return f"{listed}, in {result.seconds:.0f} s"
 
 
-def _next_step(result: Night, config: settings.Settings) -> str:
+def _next_step(result: Night, config: settings.Settings, again: str) -> str:
     if any(finding.state in FAILING for finding in result.findings):
-        return "fix the failure above, and confirm again"
+        return f"fix the failure above, and confirm again: {again}"
     if result.problems or any(finding.uncovered for finding in result.findings if finding.state != "fixed"):
         return "correct what is reported above, and confirm again"
     if result.valid != "valid":
-        return "confirm again: it goes on with the remaining trials, unless the code has changed"
+        return f"run the remaining trials: {again}"
     return f"commit {from_here(config.failures)}, so that the next nightly run has this result"
 
 

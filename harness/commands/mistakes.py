@@ -19,8 +19,8 @@ COUNTERPARTS = {
     "--max-writes-per-key": "--ops-per-key",
     "--recovery-time": "--recovery",
     "--leave-db-running": "--leave-running",
-    "--consistency-models": "--checker",
-    "--expected-consistency-model": "--checker",
+    "--consistency-models": "--option model=NAME",
+    "--expected-consistency-model": "--option model=NAME",
     "--test-count": "--seeds",
     "-w": "--workload",
     "-n": "--node",
@@ -31,7 +31,6 @@ COMMANDS = {"--seeds": "sweep --seeds", "--test-count": "sweep --seeds", "--bin"
 #: Our counterpart of commands that other tools have.
 OTHER_COMMANDS = {
     "ls": "store list",
-    "list": "store list",
     "show": "store show",
     "test": "run",
     "analyze": "check",
@@ -55,6 +54,8 @@ def unrecognized(words: Sequence[str], flags: Collection[str], common_flags: Col
     if typed is None:
         return f"unrecognized arguments: {' '.join(words)}"
     counterpart = COUNTERPARTS.get(typed, "")
+    if "model" in counterpart and "--model" in flags:
+        counterpart = "--model"
     if counterpart.partition(" ")[0] in flags:
         return f"unknown option {typed}; here it is {counterpart}"
     if typed.startswith("--junit"):

@@ -18,6 +18,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
+from splitbrain.harness.commands.run import subject_line
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.seeds import MAX_SEED, fresh_seed
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
@@ -110,8 +111,10 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
             night.add_problem(str(error))
 
     seed = args.seed if args.seed is not None else fresh_seed()
+    systems = "; ".join(dict.fromkeys(subject_line(suite.config) for suite in config.suites))
     console.show_subject(
-        f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget {config.budget_s:g} s"
+        f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget "
+        f"{config.budget_s:g} s, testing {systems}"
     )
     with (
         ProgressLine(console) as progress,
@@ -147,7 +150,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
 
 def _next_step(result: Night, args: argparse.Namespace) -> list[Row]:
     if any(finding.saved is not None for finding in plain_text.deciding_failures(result)):
-        return []  # each failure has its own commands
+        return [next_steps.step("replay each failure, fix it, and test the fix", "splitbrain confirm")]
     for finding in result.findings:
         if finding.state == "not-reproduced" and finding.accepted is None and finding.saved is not None:
             confirm = command("confirm", from_here(finding.saved.directory))

@@ -75,8 +75,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "run_dir",
         type=Path,
+        nargs="?",
+        default="latest",
         metavar="FOLDER",
-        help="a run directory, a failure saved by `splitbrain nightly`, or a plan.json file",
+        help="a run directory, a failure saved by `splitbrain nightly`, or a plan.json file (default: the newest run)",
     )
     add(
         "--tries", type=int, metavar="N",

@@ -42,7 +42,14 @@ from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
+    add(
+        "run_dir",
+        type=Path,
+        nargs="?",
+        default="latest",
+        metavar="RUN_DIR",
+        help="directory of a failing run or of a saved failure (default: the newest run)",
+    )
     add(
         "--budget", "--budget-s", dest="budget_s", type=durations.in_seconds, metavar="TIME",
         help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "

@@ -206,7 +206,7 @@ class Finding:
         """The notes, with its other signatures, or else with what its passing trials have not covered."""
         if self.state not in ("not-reproduced", "fixed"):
             listed = ", ".join(f'"{signature}"' for signature in self.other_signatures)
-            also = f"its run also fails with {listed}; if you accept this failure, you accept that too"
+            also = f"its run also fails with {listed}; listing this failure in [accept] would cover that too"
             return [*self.notes, also] if listed else self.notes
         return [*self.notes, *(f"not covered: {name} ({gap.why})" for name, gap in self.uncovered.items())]
 
@@ -248,8 +248,8 @@ class Finding:
             return f"{counted(passed, 'trial')} passed"
         duration = rough_duration(sum(map(self.seconds_left, self.kinds)))
         return (
-            f"{passed} of {counted(self.needed, 'trial')} passed, and the other {left} will take about {duration} on "
-            "one core"
+            f"no trial has failed; {passed} of the {self.needed} that are needed have run, and the other {left} will "
+            f"take about {duration} on one core"
         )
 
     @property

@@ -71,6 +71,13 @@ _ALL: tuple[Workload, ...] = (
 # In these workloads a client holds a lease, a lock or a position in a log between its operations.
 _STATEFUL = (LeaseWorkload, LockWorkload, LogWorkload, WatchWorkload)
 WORKLOADS: Mapping[str, Workload] = {workload.name: workload for workload in _ALL}
+#: Our counterpart of workloads that Jepsen or Maelstrom names differently.
+OTHER_NAMES = {
+    "list-append": "append",
+    "txn-list-append": "append",
+    "lin-kv": "register",
+    "cas-register": "register",
+}
 
 
 def by_name(name: str) -> Workload:
@@ -88,6 +95,8 @@ def by_name(name: str) -> Workload:
     try:
         return WORKLOADS[name]
     except KeyError:
+        if name in OTHER_NAMES:
+            raise ConfigError(f"unknown workload {name!r}; here it is {OTHER_NAMES[name]!r}") from None
         raise ConfigError(
             f"{unknown_name('workload', name, WORKLOADS)}, or give your own as FILE.py:CLASS"
         ) from None

@@ -111,7 +111,7 @@ def test_only_the_violating_row_is_red():
 def test_replay_without_a_stored_run_lists_the_saved_failures(cli):
     Path("failures/lost-write").mkdir(parents=True)
     Path("failures/lost-write/failure.json").touch()
-    done = cli("replay", "latest")
+    done = cli("replay")
     assert (done.returncode, "failures/lost-write" in done.stderr) == (254, True), done
 
 

@@ -45,8 +45,8 @@ def test_a_pair_of_features(case, seed, tmp_path):
     output = done.stdout + done.stderr
     assert done.returncode in (0, 1, 2, 254), output
     assert not is_green_without_a_seed(case, done), output
-    if (case.bug, case.nodes, case.driver) == ("detached", 2, "DiscoversPrimary"):
-        assert "never answered a client" in output  # released programs have this form, so it may pass
+    if case.has_idle_partner:
+        assert "never answered a client" in output
     elif case.bug != "none":
         assert done.returncode != 0, output
     elif done.returncode != 0:
