@@ -387,7 +387,7 @@ _OPTION_HELP = {
     "promotes_learners": "a learner becomes a voter once it has caught up",
     "follower_reads": "followers answer reads too, after asking the leader for its commit index",
     "snapshot_entries": "number of applied entries between two snapshots",
-    "snapshot_log_bytes": "bytes of entries between two snapshots, if they are at least as large as the last snapshot",
+    "snapshot_log_bytes": "take a snapshot once new entries reach this size, and the size of the last snapshot",
     "snapshot_trailing": "entries kept in memory after a snapshot, for followers that lag a little",
     "snapshot_trailing_bytes": "maximum size in bytes of the entries kept after a snapshot",
     "snapshot_chunk_bytes": "bytes of a snapshot in one message",

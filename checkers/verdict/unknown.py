@@ -40,7 +40,7 @@ REASONS = {
         "give the system's failover time as `--failover`, or 0 if it has none",
     ),
     "fault-without-effect": Reason(
-        "a required fault had no effect", "correct the reason in the message, or give `--no-require-effect`"
+        "a required fault had no effect", "fix the cause in the message, or give `--no-require-effect`"
     ),
     "fault-failed": Reason(
         "a fault could not be injected or healed as planned",
@@ -87,7 +87,7 @@ REASONS = {
     "interrupted": Reason("the run was interrupted or killed, or its results are damaged", "run it again"),
     "cut-short": Reason(
         "the simulation or the test ended before its plan did",
-        "correct the limit, the call or the skip that the message names",
+        "read in the message what ended it, such as a limit or a skipped test",
     ),
     "generator-error": Reason("a generator failed during the run", "fix the generator"),
     "harness-error": Reason(
@@ -142,7 +142,7 @@ REASONS = {
     ),
     "checker-error": Reason(
         "a model, a checker or another check of the run raised an exception, or returned no verdict",
-        "fix your own; report a built-in one as a bug in splitbrain",
+        "if the model or checker is yours, fix it; otherwise report a bug in splitbrain",
     ),
     "checkers-disagree": Reason(
         "two of splitbrain's checkers contradict each other",

@@ -188,7 +188,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         Setting(
             "hosts", "--node", "[USER@]HOST[:PORT][=ADDRESS]", owner="machine",
             help="a node's host, or its Compose service or running container; repeatable. Add =ADDRESS if the other "
-            "nodes reach the host at an address other than its ssh address. On external, HOST[:PORT] is where it "
+            "nodes reach the host at an address other than its ssh address. On external, HOST[:PORT] is where the node "
             "serves clients",
         ),
         Setting(
@@ -305,8 +305,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "leaderless", "--leaderless",
-            help="test the system as one without a leader. This is set if the adapter's `leads` is true on every "
-            "node at the start of a sweep, or when the recovery times are measured",
+            help="test the system as one without a leader. Sweeps set this if the adapter's `leads` is true on "
+            "every node of a new cluster",
         ),
         Setting(
             "restart_s", "--restart", "TIME", limits=(0, 3600),
@@ -341,8 +341,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         Setting(
             "crash_model", "--crash-model", "NAME", choices=("strict", "ext4", "ordered"), scope="both",
             help="what FUSE disks, virtual disks and simulated files may lose: `strict` reorders unsynced writes, "
-            "drops them after a failed fsync, and syncs each directory separately; `ext4` does the first two, and "
-            "`ordered` none of these",
+            "drops them after a failed fsync, and syncs each directory separately; `ext4` is milder, and "
+            "`ordered` mildest; see docs/disks.md",
         ),
     ),
     "checks": (
@@ -373,12 +373,12 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "bare_majorities", "--bare-majorities",
-            help="after the final reads, require a write to succeed with each node in a bare majority",
+            help="after the final reads, put each node into a bare majority, which must accept a write",
         ),
         Setting(
             "basic_checks", "--basic-checks",
             help="open a sweep or nightly suite of replicated servers with short checks of textbook situations "
-            "(default: those that the faults allow)",
+            "(default: the checks that fit the chosen faults)",
         ),
         Setting(
             "keep_going", "--keep-going",
@@ -393,7 +393,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
     "set by sweeps": (
         Setting(
             "covered_sites", "--covered-sites", "CODE",
-            help="the sites that failpoints take last; a sweep puts this code into the command that reruns a seed",
+            help="encodes where earlier seeds injected failpoints; a sweep puts it into a seed's rerun command",
         ),
         Setting(
             "assume_fixed_primary", "--assume-fixed-primary",

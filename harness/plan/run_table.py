@@ -401,7 +401,7 @@ _CUTS = ReplicationFocus(fault="succession", follows=True, bare_majorities=True)
 
 _LOGS = _leader_changes(
     name="leader-changes",
-    title="one leader after another is cut off; some runs have the adapter's lowest thresholds, or five nodes",
+    title="one leader after another is cut off; some runs have the lowest `option_values`, or five nodes",
     focus=_CUTS,
 )
 _quorums = partial(
@@ -433,7 +433,7 @@ REPLICATION_ROUND = (
     replace(_LOGS, focus=replace(_CUTS, via="nodes", has_low_thresholds=True)),
     _leader_changes(
         name="moving-cuts",
-        title="a cut follows acknowledgements and log lines, and held connections resume late",
+        title="each node that acknowledges a write or logs a line is cut off; its old messages arrive late",
         focus=replace(_CUTS, fault="partition-moving"),
     ),
     _leader_changes(
@@ -510,7 +510,7 @@ _LEASE_CUTS = ReplicationFocus(
 )
 _LEASES = _leader_changes(
     name="leases",
-    title="a leader is cut off after late renewals, or while the other nodes restart; its keys stay in use",
+    title="a leader is cut off while it may hold a lease, and clients keep using the same keys",
     group=Group.TIMEOUTS,
     families=("kill",),
     focus=_LEASE_CUTS,
@@ -519,13 +519,13 @@ TIMEOUTS_ROUND = (
     _LEASES,
     _long_runs(
         name="long-partitions",
-        title="a partition of up to two and a half minutes, or five without a failover",
+        title="a partition of up to 2.5 minutes; up to 5 if the system has no failover",
         focus=_LONG_RUN,
     ),
     _LEASES,
     _long_runs(
         name="long-outages",
-        title="a minority is down for up to 90 s, or three minutes without a failover",
+        title="a minority is down for up to 90 s; up to 180 s if the system has no failover",
         families=("kill",),
         focus=replace(_LONG_RUN, fault="kill-minority", fault_share=0.5, restarts=4, via="nodes"),
     ),
@@ -551,7 +551,7 @@ _CATCH_UP = ReplicationFocus(
 )
 _MEMBER_CHANGES = _member_changes(
     name="member-changes",
-    title="changes of members overlap, go to a cut-off leader, or lose one of their parties",
+    title="changes of members overlap, go to a cut-off leader, or are interrupted by faults",
     needs=(Sweep.why_no_leader_changes, Sweep.why_no_new_members, Sweep.why_no_outage_of_voters),
     focus=replace(_CHANGES, has_low_thresholds=True),
 )
@@ -559,7 +559,7 @@ _MEMBER_CHANGES = _member_changes(
 _CHANGES_AMONG_FOUR = replace(_MEMBER_CHANGES, focus=replace(_CHANGES, nodes=(4,)))
 _TRANSFERS = _interruptions(
     name="transfers",
-    title="transfers of leadership overlap, are noticed late, or lose one of their parties",
+    title="transfers of leadership overlap, are noticed late, or are interrupted by faults",
     concerns=Sweep.transfers_leadership,
     needs=(Sweep.why_no_leader_changes, Sweep.why_no_requests),
     focus=replace(_LEASE_CUTS, fault="transfer-interrupted", ops_per_failover=60, bare_majorities=True),
@@ -597,7 +597,7 @@ MEMBERS_ROUND = (
 
 FULL_RUNS = Row(
     name="full-runs",
-    title="the long outages of an application's services, beside its short runs on `virtual`",
+    title="on `virtual`, long outages of an application's services",
     group=Group.FULL,
     concerns=lambda sweep: sweep.has_dependent_roles() and sweep.config.cluster_kind.is_traced,
 )

@@ -218,7 +218,7 @@ class WatchWorkload:
         "wait_ms": Option(200, "how long a watch waits for a change, in ms", 0, 60_000),
         "delete": Option(
             default=False,
-            help="delete keys, and also watch from the oldest revision; sweeps of unmodified servers do if they can",
+            help="delete keys, and also watch from the oldest revision; sweeps turn this on if the adapter can",
         ),
     }
 

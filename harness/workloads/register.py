@@ -51,27 +51,23 @@ class RegisterWorkload:
         ),
         "reads": Option(50, "percentage of operations that are reads", 0, 100),
         "readers": Option(0, "percentage of clients that only read", 0, 100),
-        "delete": Option(default=False, help="delete keys; sweeps of unmodified servers do if they can"),
-        "scan": Option(
-            default=False, help="list keys by prefix; sweeps of unmodified servers do if they can"
-        ),
+        "delete": Option(default=False, help="delete keys; sweeps turn this on if the adapter can"),
+        "scan": Option(default=False, help="list keys by prefix; sweeps turn this on if the adapter can"),
         "paged_scans": Option(
             default=True,
-            help="let the built-in store scan in pages, which is not atomic; sweeps do so only with payloads",
+            help="let the built-in store scan in pages, which is not atomic",
         ),
         "read_before_delete": Option(
             default=False,
-            help="read a key on each node before its delete, or the update of an early key, to learn whether the "
-            "replicas agreed",
+            help="before deleting a key or updating an early key (see early_keys), read it on every node",
         ),
         "early_keys": Option(
             default=False,
-            help="write a few more keys at the start, and later delete or overwrite each once; some basic checks do",
+            help="write a few more keys at the start, and later delete or overwrite each once",
         ),
         "follow": Option(
             default=False,
-            help="choose keys and nodes during the run, to read what was just acknowledged; sweeps of replicated "
-            "servers do",
+            help="read the writes that were just acknowledged; sweeps of replicated servers turn this on",
         ),
     }
 

@@ -684,7 +684,7 @@ RARE_FAILPOINT = FaultKind(
     failpoints.draw_holds, category="process", draw_windows=partial(failpoints.draw_windows, rare=True),
 )  # fmt: skip
 _NEW_SITE_FAILPOINT = FaultKind(
-    "failpoint-new", "a node is killed at each site that has had no kill, first around syncs, renames and truncations",
+    "failpoint-new", "a node is killed at each system call with no kill so far; syncs and renames come first",
     kill_trigger, category="process", draw_windows=failpoints.draw_new_site_windows,
 )  # fmt: skip
 _DISK_FAILPOINT = FaultKind(
@@ -739,11 +739,11 @@ _SERVER_KINDS = (
     ),
     FaultKind(
         "succession-lease",
-        "each new leader is cut off while it may hold a lease: after late renewals, or while the others restart",
+        "each new leader is cut off while it may hold a lease",
         draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases, kills="some",
     ),
     FaultKind(
-        "partition-moving", "a cut moves to each node that has just acknowledged a write or logged a line",
+        "partition-moving", "each node that acknowledges a write or logs a line is cut off in turn",
         draw_partitions(("one",)), nodes_min=3, draw_steps=moving_cuts.draw,
     ),
     FaultKind(
@@ -752,7 +752,7 @@ _SERVER_KINDS = (
         scales_with_restarts=True, kills="some",
     ),
     FaultKind(
-        "membership-interrupted", "changes of members overlap, go to a cut-off leader, or lose one of their parties",
+        "membership-interrupted", "changes of members overlap, go to a cut-off leader, or are interrupted by faults",
         draw_hasty_changes, nodes_min=3, category="membership", draw_steps=interruptions.member_changes,
     ),
     FaultKind(
@@ -760,7 +760,7 @@ _SERVER_KINDS = (
         draw_changes(("replace",)), nodes_min=3, category="membership", draw_steps=interruptions.joins,
     ),
     FaultKind(
-        "transfer-interrupted", "transfers of leadership overlap, are noticed late, or lose one of their parties",
+        "transfer-interrupted", "transfers of leadership overlap, are noticed late, or are interrupted by faults",
         draw_changes(("transfer",)), nodes_min=3, category="membership", draw_steps=interruptions.transfers,
     ),
     FaultKind(
@@ -822,20 +822,20 @@ _BASIC_KINDS = (
 #: The conditions under which a sweep runs its scripts.
 _BACKGROUND_KINDS = (
     FaultKind(
-        "background-slow-syncs", "the syncs of one node after another take up to two failovers",
+        "background-slow-syncs", "the syncs of one node after another take up to two failover times",
         draw_disks, category="disk", draw_steps=backgrounds.slow_syncs,
     ),
     FaultKind(
-        "background-absence", "a node is cut off for many failovers, and returns with an old log",
+        "background-absence", "a node is cut off for many failover times, and returns with an old log",
         draw_partitions(("one",)), nodes_min=3, draw_steps=backgrounds.absence, has_absent_node=True,
     ),
     FaultKind(
-        "background-removal", "a node is cut off for many failovers; meanwhile it is removed, and later added again",
+        "background-removal", "a node is cut off for many failover times, removed meanwhile, and later added again",
         draw_changes(("remove",)), nodes_min=3, category="membership", draw_steps=backgrounds.removal,
         has_absent_node=True,
     ),
     FaultKind(
-        "background-partial-partition", "a cut link, a bridge or a ring lasts for many failovers",
+        "background-partial-partition", "a cut link, a bridge or a ring lasts for many failover times",
         draw_partitions(("bridge",)), nodes_min=3, draw_steps=backgrounds.partial_partition,
     ),
     FaultKind(

@@ -37,7 +37,7 @@ def settings() -> Iterator[str]:
     )
     yield (
         "`splitbrain.Config` uses the names, commands use the flags, and files take either.\n"
-        f"A [scenario](simulator.md) takes only the last group and {shared}.\n"
+        f"A [scenario](simulator.md) takes only the settings under [Scenarios](#scenarios), and {shared}.\n"
         "For a run on a cluster, `--fault-plan` exists only as a flag."
     )
     for title, rows in GROUPS.items():
@@ -129,7 +129,10 @@ def faults() -> Iterator[str]:
         yield table(("kind", "effect"), rows)
 
     yield "## Scripts of sweeps"
-    yield "A sweep chooses these itself. You meet their names in the command that reruns one of its seeds."
+    yield (
+        "A sweep chooses these itself, and names them in its rerun commands. "
+        "The *failover time* is how long the system takes to replace a leader."
+    )
     yield table(("script", "effect"), ((code(name), _describe(kind)) for name, kind in SCRIPTS.items()))
 
 
@@ -159,11 +162,15 @@ def run_kinds() -> Iterator[str]:
 
 
 def workloads() -> Iterator[str]:
+    register = WORKLOADS["register"]
     for workload in WORKLOADS.values():
         yield f"## {workload.name}"
         yield prose(
             f"{_capitalized(workload.summary).removesuffix('.')}. Checks: {_checker_names(workload)}."
         )
+        if workload is not register and workload.options == register.options:
+            yield "It has the options of [`register`](#register)."
+            continue
         rows = itertools.starmap(_option_row, workload.options.items())
         yield table(("option", "default", "range", "meaning"), rows)
 
