@@ -8,9 +8,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.errors import JSON_VALID, Valid
-from splitbrain.harness.rows import Line, notes_last
+from splitbrain.harness.rows import Line, Row, notes_last
 from splitbrain.harness.verdict import gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 
@@ -67,9 +68,11 @@ class Summary:
             return [*self.checklist.overview(), *hints, *self.checker_error]
         listed = gaps.gaps_of(self.exercise, is_campaign=True) if self.exercise.profile else []
         untested = reach.untested_lines(listed, "--verbose")
-        return notes_last(
-            [*self.checklist.overview(), *self._pass_lines(), *untested, *hints, *self._caveats()]
-        )
+        totals = Row("tested", f"{counted(self.ops, 'operation')} under {counted(self.faults, 'fault')}")
+        tested = self._pass_lines()
+        if self.ops and not reach.tested_lines(self.exercise):  # those are only for unmodified servers
+            tested.insert(0, totals)
+        return notes_last([*self.checklist.overview(), *tested, *untested, *hints, *self._caveats()])
 
     def unknowns(self) -> Sequence[str]:
         """Return the reasons why the seeds together are no pass, although none of them is invalid."""

@@ -57,7 +57,8 @@ def main(args: argparse.Namespace) -> int:
         result = night.confirm(config, {folder.name for folder in selected}, jobs, progress)
     console.show_sections(plain_text.sections(result))
     if result.findings or result.problems:
-        again = shell_command("splitbrain", *args.arguments)
+        options = [] if args.config is None else ["--config", str(args.config)]
+        again = shell_command("splitbrain", "confirm", *map(str, args.folders), *options)
         console.show_rows(Row("next", _next_step(result, config, again)))
     console.print_verdict(result.valid, _totals(result))
     if args.json:

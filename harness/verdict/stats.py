@@ -41,7 +41,9 @@ def stats_of(run: FinishedRun) -> Check:
         load = [op for op in load if op.type != "ok" or op.time_ns <= load_ns]
     if load and not any(op.type == "ok" for op in load) and any(op.type == "ok" for op in run.ops):
         required = load
-        note = "; ".join(filter(None, ["only operations during the load count", note]))
+        note = "; ".join(
+            filter(None, ["operations succeeded only after the time limit, and those do not count", note])
+        )
     return check_operations(required, run.record.node_errors, possible_refusals(run.record.facts), note)
 
 
