@@ -394,7 +394,8 @@ class FinalPhase:
         connect = functools.partial(run.unrecorded_client, "probe")
         started_ns = run.cluster.now_ns()
         with waiting(self._announce, "a write to succeed", recovery.timeout_s):
-            recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
+            stored = write_probe.already_stored(run.recorder.ops, writes)
+            recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s, stored)
         self._note_wait(recovery, started_ns)
 
     def _note_wait(self, recovery: Recovery, started_ns: int) -> None:

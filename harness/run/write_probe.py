@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from splitbrain.checkers.history import History, Op, paired_places
@@ -17,6 +19,7 @@ WRITES_MAX = 50
 # If the history ends with this many unsuccessful writes, an earlier success proves nothing.
 FAILURES_AT_END = 10
 PAUSE_S = 0.1
+_TIMEOUT = re.compile("time.?out|timed out|deadline", re.IGNORECASE)
 
 
 def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
@@ -36,6 +39,17 @@ def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
         return []
     # Of the successful writes, repeat only register writes: a store may reject an element that it already has.
     return [op for op, outcome in writes if outcome != "ok" or op.f == "write"][-WRITES_MAX:]
+
+
+def already_stored(ops: Sequence[Op], writes: Sequence[Op]) -> list[Op]:
+    """Return the writes of elements that a later read has returned, although their clients saw no success."""
+    elements = [op for op in writes if op.f != "write" and isinstance(op.value, int)]
+    missing = {(op.key, op.value) for op in elements}
+    for op in reversed(ops):  # the final reads usually have them all
+        if missing and op.type == "ok" and not _is_write(op):
+            values = op.value if isinstance(op.value, list | tuple) else [op.value]
+            missing -= {(op.key, value) for value in values if isinstance(value, int)}
+    return [op for op in elements if (op.key, op.value) not in missing]
 
 
 def accepts_writes(ops: Sequence[Op], since_ns: int) -> bool:
@@ -58,15 +72,23 @@ def _is_write(op: Op) -> bool:
 
 
 async def probe(
-    writes: Iterable[Op | PlannedOp], connect: Callable[[int], Client], timeout_s: float
+    writes: Iterable[Op | PlannedOp],
+    connect: Callable[[int], Client],
+    timeout_s: float,
+    stored: Collection[Op] = (),
 ) -> str | None:
     """Repeat the writes, each with a new client, until one succeeds. Return the last error if none does in time.
 
     One request that is lost in an election can outlast `timeout_s`. So there are at least two, unless that is 0.
+    A store may reject an element that it already has. So a write in `stored` is given up if it is rejected.
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s
-    for attempt, op in enumerate(itertools.cycle(writes)):
+    pending = deque(writes)
+    for attempt in itertools.count():
+        if not pending:
+            break
+        op = pending.popleft()
         client = connect(attempt)
         try:
             outcome = await client.invoke(op.f, op.key, op.value)
@@ -74,6 +96,9 @@ async def probe(
             await client.close()
         if outcome.type == "ok":
             break
+        if op in stored and not _TIMEOUT.search(outcome.error or ""):
+            continue
+        pending.append(op)
         has_tried_enough = attempt > 0 or timeout_s == 0
         if has_tried_enough and loop.time() >= deadline_s:
             return outcome.error or outcome.type
