@@ -106,10 +106,11 @@ class RecordedCells:
         if not fields:
             return None
         if self.members is not None:
-            return _doubt_on_cells(self.history, *self._statements(self.members, indexes), fields)
+            calls, suspects = self._statements(self.members, indexes)
+            return _doubt_on_cells(self.history, calls, suspects, fields, set(map(id, suspects)))
         calls = calls_of(self.history)
         suspects = [call for call in calls if call.invoke.index in indexes or call.complete.index in indexes]
-        return _doubt_on_cells(self.history, calls, suspects, fields)
+        return _doubt_on_cells(self.history, calls, suspects, fields, set())
 
     def _cell(self, name: str, call: Call) -> Any:
         column = self.reading.extras[name]
@@ -152,10 +153,14 @@ def _result_of_control(call: Call) -> Any:
 
 
 def _doubt_on_cells(
-    history: History, calls: Sequence[Call], suspects: Sequence[Call], fields: Sequence[UnreadField]
+    history: History,
+    calls: Sequence[Call],
+    suspects: Sequence[Call],
+    fields: Sequence[UnreadField],
+    cited: set[int],
 ) -> Assumption | None:
+    """`cited` has the statements of the cited transactions, which may share a cell that is no label."""
     succeeded = [call for call in calls if call.status == "ok"]
-    cited = set(map(id, suspects))
     for field in fields:
         cells = {id(call): _comparable(field.cell_of(call), call) for call in succeeded}
         if _describes_key(succeeded, cells):
@@ -218,8 +223,8 @@ def _describes_key(calls: Sequence[Call], cells: Mapping[int, Hashable]) -> bool
     return len(cell_by_key) < sum(call.key is not None for call in calls)  # some key must show it twice
 
 
-def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapping[int, Hashable]) -> bool:
-    """Whether the cell of this call sets it apart. `suspects` and `cells` name calls by their identity."""
+def _is_apart(call: Call, calls: Sequence[Call], cited: set[int], cells: Mapping[int, Hashable]) -> bool:
+    """Whether the cell of this call sets it apart. `cited` and `cells` name calls by their identity."""
     cell = cells[id(call)]
     if cell is None:
         return False
@@ -237,7 +242,9 @@ def _is_apart(call: Call, calls: Sequence[Call], suspects: set[int], cells: Mapp
     looks_like_failure = is_failure_word or _is_beside_success_code(cell, values)
     if looks_like_failure and peer_cells.count(cell) < len(peer_cells) / 2:
         return True
-    if may_be_chance or _is_label(call, [other for other in calls if id(other) not in suspects], cells):
+    if may_be_chance or _is_label(
+        call, [other for other in calls if other is not call and id(other) not in cited], cells
+    ):
         return False
 
     if len(peer_cells) < 2:  # too few to have a usual value, so it is compared with all operations
@@ -257,7 +264,7 @@ def _mostly_differ(cells: Collection[Hashable]) -> bool:
 
 
 def _is_label(call: Call, others: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:
-    """Whether the cell of this call is a label, judging by the `others`, which are not part of the counterexample."""
+    """Whether the cell of this call is a label, judging by the `others`."""
     cell = cells[id(call)]
     if {cells[id(other)] for other in others if other.process == call.process} == {cell}:
         return True

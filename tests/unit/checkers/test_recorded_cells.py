@@ -477,6 +477,22 @@ def test_few_operations_show_no_usual_value_of_a_field_that_mostly_differs(layou
     assert verdict_of(log, layout).valid == "invalid"
 
 
+def test_a_label_of_a_client_excuses_nothing_if_all_its_operations_are_cited(layout):
+    log = [
+        op("read", "k"),
+        op("read", "k"),
+        op("write", "k", 1),
+        op("read", "k", result=1),
+        op("write", "k", 2),
+        op("read", "k", result=1),
+    ]
+    clients = (1, 1, 0, 1, 0, 0)
+    log = [
+        record | {"process": client, "x": "ab"[client]} for record, client in zip(log, clients, strict=True)
+    ]
+    assert verdict_of(log, layout).valid == "invalid"
+
+
 def test_an_exception_to_a_usual_value_is_asked_about(layout):
     log = [record | {"x": "strong"} for record in stale_read_among_many()]
     log[-1]["x"] = "eventual"
