@@ -676,15 +676,15 @@ UPGRADES: Mapping[str, FaultKind] = _registry(
 #: A *failpoint* is a fault that is injected just before a chosen system call. The failpoint kinds need the
 #: `virtual` cluster, which traces the system calls of real programs.
 FAILPOINT = FaultKind(
-    "failpoint", "just before a file change, sync or send, a thread is held, or nodes are killed or paused",
+    "failpoint", "just before a file change, sync or send, a thread is suspended, or nodes are killed or paused",
     failpoints.draw_holds, category="process", draw_windows=failpoints.draw_windows,
 )  # fmt: skip
 RARE_FAILPOINT = FaultKind(
-    "failpoint-rare", "threads are held, and nodes are killed only at rare file changes, such as those of a snapshot",
+    "failpoint-rare", "like `failpoint`, but nodes are killed only at rare file changes, such as those of a snapshot",
     failpoints.draw_holds, category="process", draw_windows=partial(failpoints.draw_windows, rare=True),
 )  # fmt: skip
 _NEW_SITE_FAILPOINT = FaultKind(
-    "failpoint-new", "a node is killed at each system call with no kill so far; syncs and renames come first",
+    "failpoint-new", "like `failpoint`, but it only kills, and only at calls where no node has been killed yet",
     kill_trigger, category="process", draw_windows=failpoints.draw_new_site_windows,
 )  # fmt: skip
 _DISK_FAILPOINT = FaultKind(
@@ -716,11 +716,12 @@ _SERVER_KINDS = (
         category="process", rolls=1, kills="some",
     ),
     FaultKind(
-        "lost-response", "10 to 40 % of what a node sends, also to clients, is replaced by a connection reset",
+        "lost-response", "10 to 40 % of one node's messages to peers and clients become connection resets",
         draw_lost_responses, degrades_links=True,
     ),
     FaultKind(
-        "late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses, degrades_links=True,
+        "late-response", "one node's messages to peers and clients take 1 to 8 s", draw_late_responses,
+        degrades_links=True,
     ),
     FaultKind(
         "succession-retry",
@@ -729,21 +730,22 @@ _SERVER_KINDS = (
     ),
     FaultKind(
         "succession-late-vote",
-        "a candidate gets its votes only after the others have a leader",
+        "the votes for a candidate are delayed until the other nodes have elected a leader",
         draw_stragglers, nodes_min=3, draw_steps=failovers.late_votes,
     ),
     FaultKind(
         "succession-held",
-        "each new leader is cut off or paused; on `virtual`, its threads are also held at their syncs",
+        "each new leader is cut off or paused; on `virtual`, its fsyncs are delayed too",
         draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.slow_leaders,
     ),
     FaultKind(
         "succession-lease",
-        "each new leader is cut off while it may hold a lease",
+        "each new leader is cut off before its leader lease can expire",
         draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases, kills="some",
     ),
     FaultKind(
-        "partition-moving", "each node that acknowledges a write or logs a line is cut off in turn",
+        "partition-moving",
+        "a node is cut off just after it acknowledges a write or prints a log line, until another node does",
         draw_partitions(("one",)), nodes_min=3, draw_steps=moving_cuts.draw,
     ),
     FaultKind(
@@ -752,7 +754,8 @@ _SERVER_KINDS = (
         scales_with_restarts=True, kills="some",
     ),
     FaultKind(
-        "membership-interrupted", "changes of members overlap, go to a cut-off leader, or are interrupted by faults",
+        "membership-interrupted",
+        "membership changes overlap, are sent to a cut-off leader, or are interrupted by faults",
         draw_hasty_changes, nodes_min=3, category="membership", draw_steps=interruptions.member_changes,
     ),
     FaultKind(
@@ -760,11 +763,11 @@ _SERVER_KINDS = (
         draw_changes(("replace",)), nodes_min=3, category="membership", draw_steps=interruptions.joins,
     ),
     FaultKind(
-        "transfer-interrupted", "transfers of leadership overlap, are noticed late, or are interrupted by faults",
+        "transfer-interrupted", "leadership transfers overlap, or a fault hits the old leader or its successor",
         draw_changes(("transfer",)), nodes_min=3, category="membership", draw_steps=interruptions.transfers,
     ),
     FaultKind(
-        "snapshot-interrupted", "a follower lags; the receiver or sender of its snapshot is killed, paused or cut off",
+        "snapshot-interrupted", "while a follower gets a snapshot, it or the sender is killed, paused or cut off",
         draw_kills(("one",)), nodes_min=3, category="process", draw_steps=interruptions.snapshots,
     ),
 )  # fmt: skip
@@ -775,7 +778,7 @@ _BASIC_KINDS = (
         draw_partitions(("leader-in-minority",)), nodes_min=3, draw_steps=basic_faults.isolated_leader,
     ),
     FaultKind(
-        "basic-pending-writes", "the leader is cut off, and returns as soon as it has a successor",
+        "basic-pending-writes", "the leader is cut off only until another leader is elected",
         draw_partitions(("leader-in-minority",)), nodes_min=3, draw_steps=basic_faults.pending_writes,
     ),
     FaultKind(
@@ -787,7 +790,7 @@ _BASIC_KINDS = (
         draw_disks, category="disk", draw_steps=basic_faults.slow_disks,
     ),
     FaultKind(
-        "basic-lagging-follower", "followers are cut off for half of the run, and later the leader is",
+        "basic-lagging-follower", "followers are cut off for half of the run; later the leader is cut off",
         draw_partitions(("leader-in-majority",)), nodes_min=3, draw_steps=basic_faults.lagging_follower,
     ),
     FaultKind(
@@ -795,7 +798,7 @@ _BASIC_KINDS = (
         draw_lost_responses, nodes_min=3, draw_steps=basic_faults.lost_response,
     ),
     FaultKind(
-        "basic-lagging-replica", "a minority is cut off for half of the run, and later another one is",
+        "basic-lagging-replica", "a minority is cut off for half of the run; later another minority is cut off",
         draw_partitions(("halves",)), nodes_min=3, draw_steps=basic_faults.lagging_follower,
     ),
     FaultKind(
@@ -822,7 +825,7 @@ _BASIC_KINDS = (
 #: The conditions under which a sweep runs its scripts.
 _BACKGROUND_KINDS = (
     FaultKind(
-        "background-slow-syncs", "the syncs of one node after another take up to two failover times",
+        "background-slow-syncs", "on one node after another, each sync takes up to two failover times",
         draw_disks, category="disk", draw_steps=backgrounds.slow_syncs,
     ),
     FaultKind(
@@ -835,7 +838,7 @@ _BACKGROUND_KINDS = (
         has_absent_node=True,
     ),
     FaultKind(
-        "background-partial-partition", "a cut link, a bridge or a ring lasts for many failover times",
+        "background-partial-partition", "a partial partition, such as a bridge, lasts for many failover times",
         draw_partitions(("bridge",)), nodes_min=3, draw_steps=backgrounds.partial_partition,
     ),
     FaultKind(

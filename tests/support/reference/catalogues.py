@@ -130,10 +130,9 @@ def faults() -> Iterator[str]:
 
     yield "## Scripts of sweeps"
     yield (
-        "A sweep chooses these itself, and names them in its rerun commands. "
-        "The *failover time* is how long the system takes to replace a leader."
+        "The rerun command of a sweep may name a fault that begins with `basic-` or `background-`. "
+        "Sweeps choose these themselves, and `splitbrain faults scripts` describes them."
     )
-    yield table(("script", "effect"), ((code(name), _describe(kind)) for name, kind in SCRIPTS.items()))
 
 
 def _clusters_of(kind: FaultKind, plans: dict[str, Plan]) -> str:
