@@ -286,6 +286,9 @@ class History:
     def operations(self) -> tuple[Operation, ...]:
         """The ``ok``, ``info`` and ``mismatch`` operations of clients, in order of invocation.
 
+        Only a ``cas`` can be a ``mismatch``: it failed because it found another value. All other failed operations
+        are left out; `lines` has every event.
+
         Raises:
             HistoryError: the events cannot be paired, or timestamps decrease.
         """

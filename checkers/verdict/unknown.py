@@ -32,7 +32,7 @@ REASONS = {
         "give the system more time between faults; if no fault was active, read the nodes' logs",
     ),
     "unconfirmed-stall": Reason(
-        "on real time, a healthy majority stalled for too long, while splitbrain's own requests were late too",
+        "a healthy majority stalled, but splitbrain itself ran late, so the machine may be to blame",
         "run on a less busy machine, or on Linux replay the run with `--cluster virtual`",
     ),
     "no-failover": Reason(
@@ -82,7 +82,8 @@ REASONS = {
         "list files without durable data in `volatile_files`, or use the FUSE backend",
     ),
     "unconfirmed-violation": Reason(
-        "the run stopped at a violation that no final check confirms", "run again with `--keep-going`"
+        "the run stopped early at a violation that the final checks did not find",
+        "run again with `--keep-going`",
     ),
     "interrupted": Reason("the run was interrupted or killed, or its results are damaged", "run it again"),
     "cut-short": Reason(
@@ -103,7 +104,7 @@ REASONS = {
         "replace the call in the test, or use a cluster of unmodified servers",
     ),
     "refused-call": Reason(
-        "a program failed without a system call that the virtual cluster or the FUSE disk refuses",
+        "a program failed after the virtual cluster or the FUSE disk refused one of its system calls",
         "switch off the feature that needs the call, or use the cluster or disk backend that the message names",
     ),
     "not-isolated": Reason(

@@ -175,7 +175,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "cpu_model", "--cpu-model", "NAME", choices=("x86-64-v3", "x86-64-v4", "host"),
-            help="the CPU that virtual nodes see where the kernel can trap CPUID",
+            help="the CPU that nodes see, if this machine can hide its own; see docs/virtual.md",
         ),
         Setting(
             "node_cpus", "--node-cpus", "N", limits=(0.01, 1024), owner="machine",
@@ -373,7 +373,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "bare_majorities", "--bare-majorities",
-            help="after the final reads, put each node into a bare majority, which must accept a write",
+            help="after the final reads, check that each node has recovered: cut off enough others that a write "
+            "needs it",
         ),
         Setting(
             "basic_checks", "--basic-checks",
@@ -393,7 +394,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
     "set by sweeps": (
         Setting(
             "covered_sites", "--covered-sites", "CODE",
-            help="encodes where earlier seeds injected failpoints; a sweep puts it into a seed's rerun command",
+            help="the system calls at which earlier seeds injected faults; needed to rerun a seed of a sweep",
         ),
         Setting(
             "assume_fixed_primary", "--assume-fixed-primary",

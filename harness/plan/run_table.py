@@ -401,7 +401,7 @@ _CUTS = ReplicationFocus(fault="succession", follows=True, bare_majorities=True)
 
 _LOGS = _leader_changes(
     name="leader-changes",
-    title="one leader after another is cut off; some runs have the lowest `option_values`, or five nodes",
+    title="one leader after another is cut off",
     focus=_CUTS,
 )
 _quorums = partial(
@@ -413,7 +413,7 @@ _quorums = partial(
 )
 _CONTENTION = _quorums(
     name="contention",
-    title="two sides compete for keys, while the one node that both reach restarts again and again",
+    title="two sides of a partition compete for keys; the only node that both can reach keeps restarting",
     families=("kill",),
     focus=ReplicationFocus(
         fault="kill-bridge",
@@ -433,7 +433,7 @@ REPLICATION_ROUND = (
     replace(_LOGS, focus=replace(_CUTS, via="nodes", has_low_thresholds=True)),
     _leader_changes(
         name="moving-cuts",
-        title="each node that acknowledges a write or logs a line is cut off; its old messages arrive late",
+        title="a partition keeps moving to the node that has just acted, such as by acknowledging a write",
         focus=replace(_CUTS, fault="partition-moving"),
     ),
     _leader_changes(
@@ -551,7 +551,7 @@ _CATCH_UP = ReplicationFocus(
 )
 _MEMBER_CHANGES = _member_changes(
     name="member-changes",
-    title="changes of members overlap, go to a cut-off leader, or are interrupted by faults",
+    title="changes of members overlap, are sent to a cut-off leader, or are interrupted by faults",
     needs=(Sweep.why_no_leader_changes, Sweep.why_no_new_members, Sweep.why_no_outage_of_voters),
     focus=replace(_CHANGES, has_low_thresholds=True),
 )
@@ -605,7 +605,9 @@ FULL_RUNS = Row(
 _storage = partial(Row, group=Group.STORAGE, concerns=lambda _sweep: True)
 _failpoints = partial(_storage, needs=(Sweep.why_no_failpoints,))
 
-_CRASHES = _failpoints(name="crashes", title="nodes are killed or held between two system calls")
+_CRASHES = _failpoints(
+    name="crashes", title="a node is killed, or a thread delayed, between two system calls"
+)
 _RARE_CRASHES = _failpoints(
     name="rare-crashes", title="the same, only at rare calls such as those of a snapshot"
 )
@@ -623,7 +625,7 @@ _DISK_ROWS = {
 }
 RANDOM_FAULTS = _storage(
     name="random-faults",
-    title="the default or named faults at random times, if the sweep has no failpoints",
+    title="faults at random times; replaces `crashes` where that cannot run",
     concerns=lambda sweep: bool(sweep.why_no_failpoints()),
 )
 

@@ -59,7 +59,7 @@ class RegisterWorkload:
         ),
         "read_before_delete": Option(
             default=False,
-            help="before deleting a key or updating an early key (see early_keys), read it on every node",
+            help="read a key on every node before it is deleted, or overwritten for early_keys",
         ),
         "early_keys": Option(
             default=False,
@@ -67,7 +67,7 @@ class RegisterWorkload:
         ),
         "follow": Option(
             default=False,
-            help="read the writes that were just acknowledged; sweeps of replicated servers turn this on",
+            help="mostly read the key that was written last; sweeps of replicated servers turn this on",
         ),
     }
 
