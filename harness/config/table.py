@@ -353,7 +353,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "strict", "--strict", scope="both",
-            help="the verdict is unknown if the checks ignore a recorded result, or an undeclared programming error",
+            help="the verdict is unknown if a result goes unchecked, or a client meets an error such as TypeError",
         ),
         Setting(
             "fields", "--field", "ROLE=TEXT", scope="both",
