@@ -140,7 +140,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
     console.show_sections(plain_text.sections(result, is_verbose=args.verbose))
     rows = [Row("summary", str(from_here(config.artifacts) / reports.SUMMARY))]
     if any(finding.saved is not None for finding in result.findings):
-        rows.append(Row("saved", f"in the folder {from_here(config.failures)}"))
+        rows.append(Row("failures", f"are kept in the folder {from_here(config.failures)}"))
     console.show_rows(*rows, *_next_step(result, args))
     console.print_verdict(result.valid, reports.totals(result))
     if args.json:

@@ -390,12 +390,12 @@ class FinalPhase:
         if is_excused or recovery.unready or recovery.read_error is not None:
             return
         healed_ns = max((fault.stopped_ns or 0 for fault in run.record.faults), default=0)
-        writes = write_probe.writes_to_repeat(run.recorder.ops, healed_ns)
         connect = functools.partial(run.unrecorded_client, "probe")
         started_ns = run.cluster.now_ns()
         with waiting(self._announce, "a write to succeed", recovery.timeout_s):
-            stored = write_probe.already_stored(run.recorder.ops, writes)
-            recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s, stored)
+            recovery.write_error = await write_probe.probe_recovery(
+                run.recorder.ops, healed_ns, connect, recovery.timeout_s
+            )
         self._note_wait(recovery, started_ns)
 
     def _note_wait(self, recovery: Recovery, started_ns: int) -> None:

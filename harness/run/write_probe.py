@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import re
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from splitbrain.checkers.history import History, Op, paired_places
@@ -41,7 +40,7 @@ def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
     return [op for op, outcome in writes if outcome != "ok" or op.f == "write"][-WRITES_MAX:]
 
 
-def already_stored(ops: Sequence[Op], writes: Sequence[Op]) -> list[Op]:
+def _already_stored(ops: Sequence[Op], writes: Sequence[Op]) -> list[Op]:
     """Return the writes of elements that a later read has returned, although their clients saw no success."""
     elements = [op for op in writes if op.f != "write" and isinstance(op.value, int)]
     missing = {(op.key, op.value) for op in elements}
@@ -72,23 +71,15 @@ def _is_write(op: Op) -> bool:
 
 
 async def probe(
-    writes: Iterable[Op | PlannedOp],
-    connect: Callable[[int], Client],
-    timeout_s: float,
-    stored: Collection[Op] = (),
+    writes: Iterable[Op | PlannedOp], connect: Callable[[int], Client], timeout_s: float
 ) -> str | None:
     """Repeat the writes, each with a new client, until one succeeds. Return the last error if none does in time.
 
     One request that is lost in an election can outlast `timeout_s`. So there are at least two, unless that is 0.
-    A store may reject an element that it already has. So a write in `stored` is given up if it is rejected.
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s
-    pending = deque(writes)
-    for attempt in itertools.count():
-        if not pending:
-            break
-        op = pending.popleft()
+    for attempt, op in enumerate(itertools.cycle(writes)):
         client = connect(attempt)
         try:
             outcome = await client.invoke(op.f, op.key, op.value)
@@ -96,11 +87,26 @@ async def probe(
             await client.close()
         if outcome.type == "ok":
             break
-        if op in stored and not _TIMEOUT.search(outcome.error or ""):
-            continue
-        pending.append(op)
         has_tried_enough = attempt > 0 or timeout_s == 0
         if has_tried_enough and loop.time() >= deadline_s:
             return outcome.error or outcome.type
         await asyncio.sleep(PAUSE_S)
     return None
+
+
+async def probe_recovery(
+    ops: Sequence[Op], healed_ns: int, connect: Callable[[int], Client], timeout_s: float
+) -> str | None:
+    """Probe with the last writes of a run. Return the error that shows that the cluster accepts none.
+
+    A store may reject an element that it already has. If there are only such writes, any prompt response is enough.
+    """
+    writes = writes_to_repeat(ops, healed_ns)
+    stored = _already_stored(ops, writes)
+    if unstored := [op for op in writes if op not in stored]:
+        return await probe(unstored, connect, timeout_s)
+    error = await probe(stored, connect, 0.0)
+    if error is None or not _TIMEOUT.search(error):
+        return None
+    error = await probe(stored, connect, timeout_s)
+    return error if error is not None and _TIMEOUT.search(error) else None

@@ -31,9 +31,7 @@ def test_a_store_may_reject_only_an_element_that_it_has(elements, response, erro
     for process, (f, value, outcome) in enumerate(events):
         for kind in ("invoke", outcome):
             ops.append(Op(len(ops), len(ops), process, kind, f, "k", value))
-    writes = write_probe.writes_to_repeat(ops, healed_ns=100)
     client = mock.AsyncMock()
     client.invoke.return_value = mock.Mock(type="info", error=response)
-    probe = write_probe.probe(writes, lambda _: client, 1e-9, write_probe.already_stored(ops, writes))
-    assert asyncio.run(probe) == error
+    assert asyncio.run(write_probe.probe_recovery(ops, 100, lambda _: client, 1e-9)) == error
     assert client.invoke.called
