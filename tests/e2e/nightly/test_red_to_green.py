@@ -104,14 +104,14 @@ def test_a_virtual_failure_replays_in_a_clone_and_only_a_fix_confirms_it(cli, pr
     assert (saved["evidence"]["reproduced"] >= 1, saved["needs_shrinking"]) == (True, False)
     assert str(laptop.parent) not in file.read_text()
     for fields, outcome, note in (
-        ({}, "identical", "exact:"),
+        ({}, "identical", "two runs of this plan"),
         ({"events_sha256": "0"}, "found again", "the source is not known"),
         ({"environment": {"Python": "3.0.1"}}, "found again", "a change of Python (3.0.1, now"),
         ({"events_sha256": ""}, "found again", "cannot be compared"),
     ):
         edit(file, **fields)
         done = cli("replay", file.parent, "--json", cwd=laptop)
-        assert (done.json["outcome"], note in done.stderr, "exact:" in done.stderr) == (
+        assert (done.json["outcome"], note in done.stderr, "two runs of this plan" in done.stderr) == (
             outcome,
             True,
             not fields,

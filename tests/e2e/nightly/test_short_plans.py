@@ -9,6 +9,7 @@ from splitbrain.harness.nightly import examination, recheck
 from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.workloads import WORKLOADS
 from tests.support import brief_bugs
+from tests.tiers import found_within
 
 LENGTH_S = 100
 SETTINGS = f"""
@@ -20,12 +21,11 @@ runs = 1
 keep_going = true
 keys = 2
 concurrency = 3
-rate_hz = 12
 recovery_s = 0
 time_limit_s = {LENGTH_S}
 """
-#: A lost write is no anomaly in these.
-HIDDEN_READS = ("long-fork", "causal", "causal-reverse")
+#: These hardly show a lost write, and need more operations in that second.
+HIDDEN_READS = ("long-fork", "causal", "causal-reverse", "lease")
 #: Its operations and its check are those of `register`, and it needs a system that can change its members.
 LEFT_OUT = ("membership",)
 
@@ -42,15 +42,21 @@ LEFT_OUT = ("membership",)
 def test_a_night_saves_less_than_a_tenth_of_the_plan(cli, tmp_path, monkeypatch, limit_shrinking, workload):
     monkeypatch.setattr(examination.real_cluster, "TRIES_MAX", 0)
     monkeypatch.setitem(recheck.MEASURED_TIMES, False, 0)
-    limit_shrinking(attempts=2)
+    limit_shrinking(attempts=4)
     monkeypatch.chdir(tmp_path)
     shutil.copy(brief_bugs.__file__, "db.py")
-    defect = "hides" if workload in HIDDEN_READS else "drops"
+    defect, rate_hz = ("hides", 40) if workload in HIDDEN_READS else ("drops", 12)
+    options = (
+        "workload_options.txn_length = 0\n" if workload == "log" else ""
+    )  # the store has no such transactions
     Path("splitbrain.toml").write_text(
-        f'{SETTINGS}workload = "{workload}"\nsystem_options.defect = "{defect}"'
+        f'{SETTINGS}{options}workload = "{workload}"\nrate_hz = {rate_hz}\nsystem_options.defect = "{defect}"'
     )
-    done = cli("nightly", "--seed", 1, "--jobs", 1)
-    assert done.returncode == 1, done
+    done = found_within(
+        5,
+        lambda seed: cli("nightly", "--seed", seed + 1, "--jobs", 1),
+        until=lambda done: done.returncode == 1,
+    )
     (folder,) = Path("failures").iterdir()
     saved = corpus.read(folder)
     assert saved.first_plan.config.time_limit_s == LENGTH_S

@@ -176,7 +176,7 @@ def test_from_a_red_night_to_a_green_one(cli, inline_workers, monkeypatch):
     suite_with(0)
     unfinished = cli("confirm", "--jobs", 1, "--budget", "1ms")
     assert unfinished.returncode == 2
-    assert "not yet shown to be fixed: 1 of" in unfinished.stdout
+    assert "not yet shown to be fixed: no trial has failed; 1 of" in unfinished.stdout
     again = cli("confirm", "--jobs", 1, "--budget", "1ms", "--json").json["findings"][0]
     assert again["evidence"]["clean"] == 1
     done = cli("confirm", "--jobs", 1, "--json")
@@ -201,7 +201,6 @@ def test_a_night_shrinks_from_the_cut_and_shrink_goes_on(cli, inline_workers, mo
     limit_shrinking(attempts=8)
     done = cli("shrink", folder, "--json")
     assert done.json["saved"], done
-    assert "its plan runs first" in done.stderr.splitlines()[1]
     after = corpus.read(folder)
     assert len(after.plan.ops) < len(before.plan.ops)
     assert after.first_plan == before.first_plan

@@ -191,7 +191,7 @@ def test_a_night_saves_a_shrunk_failure_that_shows_at_the_first_try(
     night = cli("nightly", "--seed", 1, "--jobs", 2, cwd=tmp_path)
     assert (night.returncode, "shrunk from" in night.stdout + night.stderr) == (1, True), night
     saved = min((tmp_path / "failures").rglob("failure.json")).parent
-    assert "reproduced in 1 of 1" in cli("replay", saved, cwd=tmp_path).stdout
+    assert cli("replay", saved, "--json", cwd=tmp_path).json["outcome"] == "identical"
 
 
 @pytest.mark.long
@@ -208,4 +208,4 @@ def test_a_pytest_test_runs_on_virtual_time(tmp_path):
         [sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
     assert (done.returncode, "assert 1 == 2" in done.stdout) == (1, True), done.stdout
-    assert "exact    two runs" in next(tmp_path.rglob("report.txt")).read_text()
+    assert "\nexact: two runs" in next(tmp_path.rglob("report.txt")).read_text()
