@@ -32,6 +32,9 @@ class State:
                 found[key] = None, found[key][1]
         return found
 
+    def look_at_group(self, group):
+        return self.look([key for key in self.entries if key.startswith(f"{group}/")])
+
     def put_if(self, writes, versions):
         if any(self.entries.get(key, (None, 0))[1] != version for key, version in versions.items()):
             return False
@@ -94,7 +97,7 @@ class Store(Guarded, splitbrain.System):
         self.write(db, f"{group}/{member}", 1)
 
     def members(self, db, group):
-        found = self.look(db, [f"{group}/{member}" for member in range(20)])
+        found = db.call("look_at_group", group)
         return [int(key.rpartition("/")[2]) for key, (value, _) in found.items() if value]
 
     # A lease is a key with its name and its end.

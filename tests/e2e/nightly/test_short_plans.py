@@ -9,7 +9,6 @@ from splitbrain.harness.nightly import examination, recheck
 from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.workloads import WORKLOADS
 from tests.support import brief_bugs
-from tests.tiers import found_within
 
 LENGTH_S = 100
 SETTINGS = f"""
@@ -52,11 +51,8 @@ def test_a_night_saves_less_than_a_tenth_of_the_plan(cli, tmp_path, monkeypatch,
     Path("splitbrain.toml").write_text(
         f'{SETTINGS}{options}workload = "{workload}"\nrate_hz = {rate_hz}\nsystem_options.defect = "{defect}"'
     )
-    done = found_within(
-        5,
-        lambda seed: cli("nightly", "--seed", seed + 1, "--jobs", 1),
-        until=lambda done: done.returncode == 1,
-    )
+    done = cli("nightly", "--seed", 1, "--jobs", 1)
+    assert done.returncode == 1, done
     (folder,) = Path("failures").iterdir()
     saved = corpus.read(folder)
     assert saved.first_plan.config.time_limit_s == LENGTH_S
