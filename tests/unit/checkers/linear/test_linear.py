@@ -334,7 +334,7 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     )
     verdict = check_linearizable(ops, model_by_name("cas-register"))
     told = "\n".join(verdict.lines())
-    assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
+    assert verdict.figure.summary.startswith("process 2: read 7 while the value was 17, whatever")
     assert (
         "placing [4] (cas 15 to 7) before [5] is impossible too: expected 15 while the value was 17" in told
     )
