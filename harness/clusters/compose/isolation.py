@@ -36,7 +36,7 @@ def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Do
         for key in ("build", "pull_policy", "develop"):
             service.pop(key, None)
     for service in own["services"].values():
-        _make_valid_input(service)
+        _make_valid_input(service, own["services"])
     _rename_containers(own["services"])
     _rename_volumes(own)
     for network in _section(own, "networks").values():
@@ -121,8 +121,17 @@ def add_aliases(own: Document, deployment: Deployment, names: ContainerNames) ->
             }
 
 
-def _make_valid_input(service: dict[str, Any]) -> None:
-    """Rewrite what Compose 1 prints but cannot read: a port range in the long form, and duplicates from a merge."""
+def _make_valid_input(service: dict[str, Any], services: Collection[str]) -> None:
+    """Rewrite what Compose prints but cannot read.
+
+    Compose 1 prints a port range in the long form, and duplicates from a merge. Later versions keep an optional
+    dependency on a service that they have left out, and capitalize the keys of a device in `blkio_config`.
+    """
+    if isinstance(needs := service.get("depends_on"), dict):
+        service["depends_on"] = {name: options for name, options in needs.items() if name in services}
+    for devices in (service.get("blkio_config") or {}).values():
+        if isinstance(devices, list):
+            devices[:] = [{key.lower(): value for key, value in device.items()} for device in devices]
     for index, port in enumerate(service.get("ports", ())):
         if isinstance(port, dict) and "-" in str(port.get("published")) and "host_ip" not in port:
             service["ports"][index] = f"{port['published']}:{port['target']}/{port.get('protocol', 'tcp')}"

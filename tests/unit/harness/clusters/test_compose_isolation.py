@@ -91,6 +91,18 @@ def test_a_detached_copy_has_no_connection_to_the_machine():
     assert (own["networks"], own["volumes"]) == ({"x": {"internal": False}}, {"bound": {}})
 
 
+def test_what_compose_5_prints_but_cannot_read_is_rewritten():
+    api = {
+        "depends_on": {"db": {"required": True}, "tracing": {"required": False}},
+        "blkio_config": {"weight": 300, "device_read_bps": [{"Path": "/dev/sda", "Rate": "1024"}]},
+    }
+    own = isolation.own_copy({"services": {"api": api, "db": {}}}, {})
+    assert own["services"]["api"] == {
+        "depends_on": {"db": {"required": True}},
+        "blkio_config": {"weight": 300, "device_read_bps": [{"path": "/dev/sda", "rate": "1024"}]},
+    }
+
+
 def test_overlapping_bind_mounts_share_one_copy(tmp_path):
     (tmp_path / "app/store").mkdir(parents=True)
     writer = Mount("bind", f"{tmp_path}/app", "/app")
