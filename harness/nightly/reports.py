@@ -16,7 +16,7 @@ Rules of this module
        blocks and spans; in XML, forbidden characters are replaced. Control characters are escaped in both.
     2. The verdict comes first, then what to do about it.
     3. GitHub rejects a job summary above 1 MiB, and a database's messages may be long. So lines are truncated, and
-       once `PAGE_BYTES` are used, further findings get one line each.
+       once `PAGE_BYTES` are used, further findings get one line each. A page that is still too long loses its end.
     4. Files are replaced atomically. Reports are also written while the nightly run is in progress, and say so.
     5. If the final reports cannot be written and the verdict is not "invalid", the reports are deleted, so that none
        can wrongly say "valid".
@@ -54,6 +54,7 @@ STORY_LINES = 30  # shown of a timeline
 WHY_LINES = 20  # shown of the checks' output, or of the reasons for unknown verdicts
 LISTED_MAX = 200  # findings of one state
 PAGE_BYTES = 700_000  # for the findings in the summary; see rule 3
+SUMMARY_BYTES_MAX = 1_000_000
 _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknown": "No verdict"}
 _STATE_TITLES = {
     "new": "New failures", "back": "Fixed before, failing again", "known": "Known failures that still fail",
@@ -167,7 +168,17 @@ def markdown(night: Night) -> str:
     if night.commit:
         last_line += f" The tested commit is {_code_span(night.commit)}."
     lines.append(last_line)
-    return "\n".join(lines) + "\n"
+    return _fitted("\n".join(lines) + "\n")
+
+
+def _fitted(page: str) -> str:
+    """Drop the last lines of a page that is too long. The notice is at the top, since the end may be in a code block."""
+    encoded = page.encode("utf-8", "replace")
+    if len(encoded) <= SUMMARY_BYTES_MAX:
+        return page
+    whole_lines, _, _ = encoded[:SUMMARY_BYTES_MAX].rpartition(b"\n")
+    title, _, rest = whole_lines.decode().partition("\n")
+    return f"{title}\n\nThis page is truncated; `{VALUES}` has all results.\n{rest}\n"
 
 
 def _title(night: Night) -> str:

@@ -303,6 +303,15 @@ def test_the_page_fits_where_it_is_shown():
     assert page.count("````text") == page.count("````\n")
 
 
+def test_the_page_fits_whatever_makes_it_long():
+    night = Night(1, "2026-01-01T00:00:00+00:00", [], [], ended=True)
+    night.problems += [f"{n} {'é' * 10_000}" for n in range(5_000)]
+    page = reports.markdown(night)
+    assert len(page.encode()) < 1 << 20
+    assert page.startswith("# No verdict")
+    assert "This page is truncated" in page[:1000]
+
+
 def test_a_fault_that_never_did_anything_is_told_whatever_else_went_well():
     """A night that was asked for kills and had none says nothing about them."""
     suite = Suite("a", 1.0, Config(faults=("partition", "kill")))
