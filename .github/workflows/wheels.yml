@@ -13,7 +13,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - run: pipx run build --sdist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: { name: source, path: dist/*.tar.gz }
   wheels:
     needs: source
@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 30
     defaults: { run: { shell: bash } }
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { name: source }
       - run: pipx run cibuildwheel --output-dir wheels ./*.tar.gz
         env:
@@ -32,7 +32,7 @@ jobs:
           CIBW_ARCHS: auto64
           CIBW_ENVIRONMENT: SPLITBRAIN_REQUIRE_COMPILED=1
           CIBW_TEST_COMMAND: python -c "from splitbrain.checkers import fast; assert fast.installed(), fast.slowness()"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: { name: "wheels-${{ matrix.os }}", path: wheels/*.whl }
   release:
     if: startsWith(github.ref, 'refs/tags/')
@@ -42,7 +42,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { path: dist, merge-multiple: true }
       - env: { GH_TOKEN: "${{ github.token }}", GH_REPO: "${{ github.repository }}", TAG: "${{ github.ref_name }}" }
         run: |
