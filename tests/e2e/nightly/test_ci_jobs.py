@@ -26,6 +26,8 @@ MOCKS = {
 
 
 def git(folder, *words):
+    if shutil.which("git") is None:
+        pytest.skip("no git; on Debian: apt-get install git")
     argv = ["git", "-c", "user.name=user", "-c", "user.email=user@example.org", *words]
     return subprocess.run(argv, cwd=folder, check=True, capture_output=True, text=True).stdout
 
