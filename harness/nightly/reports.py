@@ -172,7 +172,7 @@ def markdown(night: Night) -> str:
 
 
 def _fitted(page: str) -> str:
-    """Drop the last lines of a page that is too long. The notice is at the top, since the end may be in a code block."""
+    """Drop the last lines of a page that is too long. The notice comes first: the end may be in a code block."""
     encoded = page.encode("utf-8", "replace")
     if len(encoded) <= SUMMARY_BYTES_MAX:
         return page

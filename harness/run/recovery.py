@@ -14,7 +14,7 @@ import contextlib
 import functools
 import itertools
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
@@ -29,7 +29,7 @@ from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.nemesis.live.nemesis import Nemesis
-from splitbrain.nemesis.node_exits import unexcused
+from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.faults import Disk
 from splitbrain.nemesis.plan.kinds import KINDS
 
@@ -69,16 +69,30 @@ async def wait_under_load(run: RunContext, nemesis: Nemesis) -> None:
         pause_s = min(pause_s + LOAD_POLL_S, FINAL_PAUSE_MAX_S)
 
 
-async def check_liveness(run: RunContext, workers: Sequence[Worker], record: LivenessRecord) -> None:
+async def check_liveness(
+    run: RunContext, nemesis: Nemesis, workers: Sequence[Worker], record: LivenessRecord
+) -> None:
     """Let each client of the healed majority work until it has enough responses; see `harness.plan.liveness`."""
     liveness = record.plan
     deadline_ns = (run.load_end_ns // 1000 + liveness.bound_ms * 1000) * 1000
     ops_by_worker: dict[int, list[PlannedOp]] = {}
     for op in liveness.ops:
         ops_by_worker.setdefault(op.worker, []).append(op)
+    seen_exits: set[NodeExit] = set()
+
+    async def restart_exited() -> None:
+        """A node that was still dying of a fault at its heal has missed the start that came with it."""
+        last_exits = {node_exit.node: node_exit for node_exit in run.cluster.exits() if node_exit.is_fatal}
+        for node, node_exit in last_exits.items():
+            is_of_fault = node_exit.excuse in ("disk-error", "crash-point")
+            if is_of_fault and node in liveness.core and node_exit not in seen_exits:
+                seen_exits.add(node_exit)
+                if await run.cluster.probe_process(node) == "down":
+                    await nemesis.restart(node)
+
     results = await asyncio.gather(
         *(
-            _progress_of(run, workers[index], worker_ops, liveness, deadline_ns)
+            _progress_of(run, workers[index], worker_ops, liveness, deadline_ns, restart_exited)
             for index, worker_ops in ops_by_worker.items()
         )
     )
@@ -89,11 +103,18 @@ async def check_liveness(run: RunContext, workers: Sequence[Worker], record: Liv
 
 
 async def _progress_of(
-    run: RunContext, worker: Worker, ops: list[PlannedOp], liveness: LivenessPlan, deadline_ns: int
+    run: RunContext,
+    worker: Worker,
+    ops: list[PlannedOp],
+    liveness: LivenessPlan,
+    deadline_ns: int,
+    on_no_response: Callable[[], Awaitable[None]],
 ) -> tuple[int, str]:
     """Like `_count_responses`, but a client that errors of the adapter have held up is not stuck."""
     mistakes: dict[str, str] = {}
-    responses, stuck = await _count_responses(run, worker, ops, liveness, deadline_ns, mistakes)
+    responses, stuck = await _count_responses(
+        run, worker, ops, liveness, deadline_ns, on_no_response, mistakes
+    )
     mistake = mistakes[stuck] if stuck else max(mistakes.values(), default="")
     if mistake and (stuck or responses < liveness.needed):
         _record_mistake(run, "liveness", mistake)
@@ -107,6 +128,7 @@ async def _count_responses(
     ops: list[PlannedOp],
     liveness: LivenessPlan,
     deadline_ns: int,
+    on_no_response: Callable[[], Awaitable[None]],
     mistakes: dict[str, str],
 ) -> tuple[int, str]:
     """Return the number of responses, and a kind of operation that was stuck at the deadline, or "".
@@ -131,6 +153,8 @@ async def _count_responses(
                     unanswered.pop(op.f, None)
                 else:
                     unanswered[op.f] += 1
+            if not has_response:
+                await on_no_response()
             if outcome != "fail" or has_response:
                 break
             await asyncio.sleep(RETRY_PAUSE_S)

@@ -419,7 +419,7 @@ class _Runner:
             with waiting(self._announce, "the healed majority to respond", liveness.bound_ms / 1000):
                 await run.sleep_until(run.limit_ns // 1000)
                 record.liveness = LivenessRecord(liveness, outside=tuple(self._injector.in_force()))
-                await check_liveness(run, workers, record.liveness)
+                await check_liveness(run, self._injector.nemesis, workers, record.liveness)
         with waiting(self._announce, "the faults to be healed"):
             await self._injector.heal_all()
         if run.recorder.is_violated:

@@ -245,6 +245,14 @@ class Nemesis:
             await self._custom_driver.heal(event.id)
         return Injected(event.id, f"healed {description}", {}, errors)
 
+    async def restart(self, node: str) -> None:
+        """Start a node that has exited, unless an active fault keeps it down. `heal_all` returns any error."""
+        async with self._lock:
+            errors_before = len(self.errors)
+            self._states[node] = "down"
+            await self._reconcile(None)
+            self._unreported += self._errors_since(errors_before)
+
     async def heal_all(self) -> tuple[NemesisError, ...]:
         """Restore the network, every process and the full membership, and return the actions that failed."""
         async with self._lock:
