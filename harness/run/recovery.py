@@ -87,8 +87,7 @@ async def check_liveness(
             is_of_fault = node_exit.excuse in ("disk-error", "crash-point")
             if is_of_fault and node in liveness.core and node_exit not in seen_exits:
                 seen_exits.add(node_exit)
-                if await run.cluster.probe_process(node) == "down":
-                    await nemesis.restart(node)
+                await nemesis.restart(node)
 
     results = await asyncio.gather(
         *(

@@ -50,6 +50,7 @@ from splitbrain.nemesis.target import (
     Members,
     MembershipTarget,
     PrimariesTarget,
+    ProbeTarget,
     Ruleset,
     ServerTarget,
     Target,
@@ -246,7 +247,9 @@ class Nemesis:
         return Injected(event.id, f"healed {description}", {}, errors)
 
     async def restart(self, node: str) -> None:
-        """Start a node that has exited, unless an active fault keeps it down. `heal_all` returns any error."""
+        """Start a node if it is down, and no active fault keeps it so. `heal_all` returns any error."""
+        if not isinstance(self._target, ProbeTarget) or await self._target.probe_process(node) != "down":
+            return
         async with self._lock:
             errors_before = len(self.errors)
             self._states[node] = "down"
