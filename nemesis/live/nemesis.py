@@ -248,7 +248,10 @@ class Nemesis:
 
     async def restart(self, node: str) -> None:
         """Start a node if it is down, and no active fault keeps it so. `heal_all` returns any error."""
-        if not isinstance(self._target, ProbeTarget) or await self._target.probe_process(node) != "down":
+        try:
+            if not isinstance(self._target, ProbeTarget) or await self._target.probe_process(node) != "down":
+                return
+        except Exception:  # noqa: BLE001 - such as a job that has finished, which must not start again
             return
         async with self._lock:
             errors_before = len(self.errors)
