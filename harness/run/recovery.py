@@ -14,7 +14,7 @@ import contextlib
 import functools
 import itertools
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
@@ -73,27 +73,12 @@ async def check_liveness(
     run: RunContext, nemesis: Nemesis, workers: Sequence[Worker], record: LivenessRecord
 ) -> None:
     """Let each client of the healed majority work until it has enough responses; see `harness.plan.liveness`."""
-    liveness = record.plan
-    deadline_ns = (run.load_end_ns // 1000 + liveness.bound_ms * 1000) * 1000
+    check = _LivenessCheck(run, nemesis, record.plan)
     ops_by_worker: dict[int, list[PlannedOp]] = {}
-    for op in liveness.ops:
+    for op in record.plan.ops:
         ops_by_worker.setdefault(op.worker, []).append(op)
-    seen_exits: set[NodeExit] = set()
-
-    async def restart_exited() -> None:
-        """A node that was still dying of a fault at its heal has missed the start that came with it."""
-        last_exits = {node_exit.node: node_exit for node_exit in run.cluster.exits() if node_exit.is_fatal}
-        for node, node_exit in last_exits.items():
-            is_of_fault = node_exit.excuse in ("disk-error", "crash-point")
-            if is_of_fault and node in liveness.core and node_exit not in seen_exits:
-                seen_exits.add(node_exit)
-                await nemesis.restart(node)
-
     results = await asyncio.gather(
-        *(
-            _progress_of(run, workers[index], worker_ops, liveness, deadline_ns, restart_exited)
-            for index, worker_ops in ops_by_worker.items()
-        )
+        *(check.progress_of(workers[index], worker_ops) for index, worker_ops in ops_by_worker.items())
     )
     record.answered = {index: count for index, (count, _) in zip(ops_by_worker, results, strict=True)}
     record.silent = {index: kind for index, (_, kind) in zip(ops_by_worker, results, strict=True) if kind}
@@ -101,64 +86,70 @@ async def check_liveness(
         record.recovered_ns = max(0, run.cluster.now_ns() - run.load_end_ns)
 
 
-async def _progress_of(
-    run: RunContext,
-    worker: Worker,
-    ops: list[PlannedOp],
-    liveness: LivenessPlan,
-    deadline_ns: int,
-    on_no_response: Callable[[], Awaitable[None]],
-) -> tuple[int, str]:
-    """Like `_count_responses`, but a client that errors of the adapter have held up is not stuck."""
-    mistakes: dict[str, str] = {}
-    responses, stuck = await _count_responses(
-        run, worker, ops, liveness, deadline_ns, on_no_response, mistakes
-    )
-    mistake = mistakes[stuck] if stuck else max(mistakes.values(), default="")
-    if mistake and (stuck or responses < liveness.needed):
-        _record_mistake(run, "liveness", mistake)
-        return liveness.needed, ""
-    return responses, stuck
+class _LivenessCheck:
+    """The work of the healed majority's clients, until the deadline."""
 
+    def __init__(self, run: RunContext, nemesis: Nemesis, plan: LivenessPlan) -> None:
+        self._run, self._nemesis, self._plan = run, nemesis, plan
+        self._deadline_ns = (run.load_end_ns // 1000 + plan.bound_ms * 1000) * 1000
+        self._seen_exits: set[NodeExit] = set()
 
-async def _count_responses(
-    run: RunContext,
-    worker: Worker,
-    ops: list[PlannedOp],
-    liveness: LivenessPlan,
-    deadline_ns: int,
-    on_no_response: Callable[[], Awaitable[None]],
-    mistakes: dict[str, str],
-) -> tuple[int, str]:
-    """Return the number of responses, and a kind of operation that was stuck at the deadline, or "".
+    async def progress_of(self, worker: Worker, ops: list[PlannedOp]) -> tuple[int, str]:
+        """Like `_count_responses`, but a client that errors of the adapter have held up is not stuck."""
+        mistakes: dict[str, str] = {}
+        responses, stuck = await self._count_responses(worker, ops, mistakes)
+        mistake = mistakes[stuck] if stuck else max(mistakes.values(), default="")
+        if mistake and (stuck or responses < self._plan.needed):
+            _record_mistake(self._run, "liveness", mistake)
+            return self._plan.needed, ""
+        return responses, stuck
 
-    `mistakes` receives, for each kind, the adapter's programming error in its last operation, or "".
-    """
-    responses = 0
-    unanswered: Counter[str] = Counter()  # for each kind of operation, how many in a row had no response
-    for op in ops:
-        # Retry the operation while it is rejected. After a response or an indeterminate outcome, go to the next.
-        while True:
-            is_late = run.cluster.now_ns() >= deadline_ns
-            if is_late or (responses >= liveness.needed and not unanswered):
-                stuck = [f for f, count in unanswered.items() if count >= UNANSWERED_MIN] if is_late else []
-                return responses, stuck[0] if stuck else ""
-            outcome = await worker.perform(op)
-            mistakes[op.f] = adapter_errors.find(worker.error)
-            has_response = outcome in ("ok", "mismatch")
-            if liveness.by_kind:  # every kind of operation must get responses, and a definite failure is one
-                has_response = has_response or (outcome == "fail" and worker.error not in NO_RESPONSE)
-                if has_response:
+    async def _count_responses(
+        self, worker: Worker, ops: list[PlannedOp], mistakes: dict[str, str]
+    ) -> tuple[int, str]:
+        """Return the number of responses, and a kind of operation that was stuck at the deadline, or "".
+
+        `mistakes` receives, for each kind, the adapter's programming error in its last operation, or "".
+        """
+        responses = 0
+        unanswered: Counter[str] = Counter()  # for each kind of operation, how many in a row had no response
+        for op in ops:
+            # Retry the operation while it is rejected. After a response or an indeterminate outcome, go to the next.
+            while True:
+                if self._run.cluster.now_ns() >= self._deadline_ns:
+                    stuck = (f for f, count in unanswered.items() if count >= UNANSWERED_MIN)
+                    return responses, next(stuck, "")
+                if responses >= self._plan.needed and not unanswered:
+                    return responses, ""
+
+                outcome = await worker.perform(op)
+                mistakes[op.f] = adapter_errors.find(worker.error)
+                if self._is_response(outcome, worker):
+                    responses += 1
                     unanswered.pop(op.f, None)
-                else:
+                    break
+                if self._plan.by_kind:
                     unanswered[op.f] += 1
-            if not has_response:
-                await on_no_response()
-            if outcome != "fail" or has_response:
-                break
-            await asyncio.sleep(RETRY_PAUSE_S)
-        responses += has_response
-    return responses, ""
+                await self._restart_exited()
+                if outcome != "fail":
+                    break
+                await asyncio.sleep(RETRY_PAUSE_S)
+        return responses, ""
+
+    def _is_response(self, outcome: str, worker: Worker) -> bool:
+        if outcome == "fail":  # where every kind of operation must get responses, a definite failure is one
+            return self._plan.by_kind and worker.error not in NO_RESPONSE
+        return outcome in ("ok", "mismatch")
+
+    async def _restart_exited(self) -> None:
+        """A node that was still dying of a fault at its heal has missed the start that came with it."""
+        exits = self._run.cluster.exits()
+        last_exits = {node_exit.node: node_exit for node_exit in exits if node_exit.is_fatal}
+        for node, node_exit in last_exits.items():
+            is_of_fault = node_exit.excuse in ("disk-error", "crash-point")
+            if is_of_fault and node in self._plan.core and node_exit not in self._seen_exits:
+                self._seen_exits.add(node_exit)
+                await self._nemesis.restart(node)
 
 
 def _record_mistake(run: RunContext, subject: str, error: str) -> None:

@@ -27,8 +27,9 @@ Invariants
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -253,11 +254,8 @@ class Nemesis:
                 return
         except Exception:  # noqa: BLE001 - such as a job that has finished, which must not start again
             return
-        async with self._lock:
-            errors_before = len(self.errors)
+        async with self._change_without_event():
             self._states[node] = "down"
-            await self._reconcile(None)
-            self._unreported += self._errors_since(errors_before)
 
     async def heal_all(self) -> tuple[NemesisError, ...]:
         """Restore the network, every process and the full membership, and return the actions that failed."""
@@ -311,24 +309,28 @@ class Nemesis:
             raise FaultError("this cluster cannot change the version of a node; remove the fault")
         await self._target.set_version(node, version)
 
-    async def _keep_down(self, node: str) -> None:
-        """Kill a node for a user-defined fault or a wipe, and keep it down until `_release`."""
+    @contextlib.asynccontextmanager
+    async def _change_without_event(self) -> AsyncIterator[None]:
+        """Hold the lock during a change, and then reconcile. No event reports its errors, so `heal_all` does."""
         async with self._lock:
             errors_before = len(self.errors)
-            self._kept_down.append(node)
+            yield
             await self._reconcile(None)
             self._unreported += self._errors_since(errors_before)
 
+    async def _keep_down(self, node: str) -> None:
+        """Kill a node for a user-defined fault or a wipe, and keep it down until `_release`."""
+        async with self._change_without_event():
+            self._kept_down.append(node)
+
     async def _release(self, node: str, wipes: bool) -> None:  # noqa: FBT001 - a callback
         """Let a node start again after `_keep_down`; with `wipes`, erase its disk first."""
-        async with self._lock:
-            errors_before, target = len(self.errors), self._target
+        target = self._target
+        async with self._change_without_event():
             if wipes and isinstance(target, MembershipTarget):
                 await self._attempt(None, "wipe", node, lambda: target.wipe(node))
             if node in self._kept_down:
                 self._kept_down.remove(node)
-            await self._reconcile(None)
-            self._unreported += self._errors_since(errors_before)
 
     async def _resolve(self, event: FaultEvent, trigger: str | None) -> Impact:
         """Query the cluster for the facts that the fault depends on, and return its impact."""
