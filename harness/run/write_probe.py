@@ -45,7 +45,9 @@ def _already_stored(ops: Sequence[Op], writes: Sequence[Op]) -> list[Op]:
     elements = [op for op in writes if op.f != "write" and isinstance(op.value, int)]
     missing = {(op.key, op.value) for op in elements}
     for op in reversed(ops):  # the final reads usually have them all
-        if missing and op.type == "ok" and not _is_write(op):
+        if not missing:
+            break
+        if op.type == "ok" and not _is_write(op):
             values = op.value if isinstance(op.value, list | tuple) else [op.value]
             missing -= {(op.key, value) for value in values if isinstance(value, int)}
     return [op for op in elements if (op.key, op.value) not in missing]
