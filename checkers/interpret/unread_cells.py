@@ -238,17 +238,31 @@ def _is_apart(call: Call, calls: Sequence[Call], cited: set[int], cells: Mapping
         return False
     # A few operations may agree by chance, and a size of 503 bytes is no status.
     may_be_chance = len(peer_cells) < _CATEGORIES_MAX and _mostly_differ(cells.values())
-    is_failure_word = suggests_failure(word(cell)) and not (may_be_chance and word(cell).isdigit())
-    looks_like_failure = is_failure_word or _is_beside_success_code(cell, values)
-    if looks_like_failure and peer_cells.count(cell) < len(peer_cells) / 2:
+    is_in_minority = peer_cells.count(cell) < len(peer_cells) / 2
+    if is_in_minority and _looks_like_failure(cell, values, trusts_digits=not may_be_chance):
         return True
-    if may_be_chance or _is_label(
-        call, [other for other in calls if other is not call and id(other) not in cited], cells
-    ):
+    if may_be_chance:
         return False
 
+    others = [other for other in calls if other is not call]
+    if _is_label(call, [other for other in others if id(other) not in cited], cells):
+        return False
     if len(peer_cells) < 2:  # too few to have a usual value, so it is compared with all operations
-        peer_cells = [cells[id(other)] for other in calls if other is not call]
+        peer_cells = [cells[id(other)] for other in others]
+    return _differs_from_usual(cell, peer_cells)
+
+
+def _looks_like_failure(cell: Hashable, values: Collection[Hashable], *, trusts_digits: bool) -> bool:
+    """Whether the cell is a word such as "aborted", a status such as 503, or a code beside that of a success."""
+    if _is_beside_success_code(cell, values):
+        return True
+    if word(cell).isdigit() and not trusts_digits:
+        return False
+    return suggests_failure(word(cell))
+
+
+def _differs_from_usual(cell: Hashable, peer_cells: Sequence[Hashable]) -> bool:
+    """Whether the peers have a usual value, and the cell has another."""
     if not peer_cells:
         return False
     usual, count = Counter(peer_cells).most_common(1)[0]

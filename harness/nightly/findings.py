@@ -213,8 +213,10 @@ class Finding:
     @property
     def coverage(self) -> list[str]:
         """The `remarks`, and the passing trials of each kind."""
+        if self.state not in ("not-reproduced", "fixed"):
+            return self.remarks
         counts: dict[str, list[str]] = {}
-        for kind in self.kinds if self.state in ("not-reproduced", "fixed") else ():
+        for kind in self.kinds:
             if not self.quotas[kind.name]:  # all seeds of this short kind are needed whole
                 continue
             title = f"{_noun_of(kind)}s on {kind.config.cluster}"

@@ -50,29 +50,47 @@ def full(execution: Execution) -> list[str]:
 def short(execution: Execution, failure: Failure) -> list[str]:
     """Return what is wrong, the events from cause to symptom, and the other bugs of the run."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
+    lines = _headline(deciding, failure)
+    table = excerpt.read(
+        execution.run_dir, failure
+    )  # the same rows as in the report, the page and `story.txt`
+    if not table.is_trivial:
+        lines += table.lines()
+    lines += _remarks(execution, deciding)[:REMARKS_MAX]
+    return [disarmed(truncate(one_line(line), LINE_CHARS)) for line in lines]
+
+
+def _headline(deciding: Check, failure: Failure) -> list[str]:
+    """Return the lines that say what is wrong."""
     if not failure.operations:
-        head = first_and_last(_lines(deciding))
-    elif deciding.brief and failure == deciding.failure:
-        head = [deciding.brief[0], f"  {failure.reason}"]
+        return first_and_last(_lines(deciding))
+    if deciding.brief and failure == deciding.failure:
+        lines = [deciding.brief[0]]
         if definition := meaning(failure.check, failure.anomaly):
-            head.insert(1, f"  {failure.anomaly}: {definition}")
+            lines.append(f"  {failure.anomaly}: {definition}")
     else:
-        head = [describe(f"{failure.check}: {failure.anomaly} ()"), f"  {failure.reason}"]
-    # The same rows as in the report, the page and `story.txt`.
-    table = excerpt.read(execution.run_dir, failure)
-    bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
-    remarks = [f"also: {line}" for check in bugs for line in (check.brief or _lines(check))[:1]]
-    figures = exercise.of_checks(execution.checks)
-    hints = [*deciding.hints[:1], *(figures.hints if figures else ())]  # at a mistake in the test
+        lines = [describe(f"{failure.check}: {failure.anomaly} ()")]
+    return [*lines, f"  {failure.reason}"]
+
+
+def _remarks(execution: Execution, deciding: Check) -> list[str]:
+    """Return the other bugs of a run, the hints at a mistake in the test, and the notes that may name a cause."""
+    remarks = []
+    for check in by_relevance(execution.checks):
+        if check.shows_bug and check is not deciding:
+            lines = check.brief or _lines(check)
+            remarks += [f"also: {line}" for line in lines[:1]]
+
+    hints = list(deciding.hints[:1])
+    if figures := exercise.of_checks(execution.checks):
+        hints += figures.hints
     remarks += [f"note: {hint}" for hint in hints]
+
     for check in execution.checks:
         if check.valid == "valid" and check.lines and check_kind(check.name).notes_causes:
             more = MORE_NOTES if len(check.lines) > 1 else ""
             remarks.append(truncate(f"note: {check.lines[0]}", LINE_CHARS - len(more)) + more)
-    return [
-        disarmed(truncate(one_line(part), LINE_CHARS))
-        for part in (*head, *([] if table.is_trivial else table.lines()), *remarks[:REMARKS_MAX])
-    ]
+    return remarks
 
 
 def _lines(check: Check) -> list[str]:

@@ -36,7 +36,8 @@ def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Do
         for key in ("build", "pull_policy", "develop"):
             service.pop(key, None)
     for service in own["services"].values():
-        _make_valid_input(service, own["services"])
+        _mend_output_of_compose_2(service, own["services"])
+        _mend_output_of_compose_1(service)
     _rename_containers(own["services"])
     _rename_volumes(own)
     for network in _section(own, "networks").values():
@@ -121,17 +122,23 @@ def add_aliases(own: Document, deployment: Deployment, names: ContainerNames) ->
             }
 
 
-def _make_valid_input(service: dict[str, Any], services: Collection[str]) -> None:
-    """Rewrite what Compose prints but cannot read.
-
-    Compose 1 prints a port range in the long form, and duplicates from a merge. Later versions keep an optional
-    dependency on a service that they have left out, and capitalize the keys of a device in `blkio_config`.
-    """
-    if isinstance(needs := service.get("depends_on"), dict):
+def _mend_output_of_compose_2(service: dict[str, Any], services: Collection[str]) -> None:
+    """Rewrite what Compose 2 and later print but cannot read."""
+    # An optional dependency is printed even if its service is left out.
+    needs = service.get("depends_on")
+    if isinstance(needs, dict):
         service["depends_on"] = {name: options for name, options in needs.items() if name in services}
-    for devices in (service.get("blkio_config") or {}).values():
+
+    # A device is printed as {"Path": ..., "Rate": ...}, and read in lower case.
+    limits = service.get("blkio_config") or {}
+    for devices in limits.values():
         if isinstance(devices, list):
-            devices[:] = [{key.lower(): value for key, value in device.items()} for device in devices]
+            for index, device in enumerate(devices):
+                devices[index] = {key.lower(): value for key, value in device.items()}
+
+
+def _mend_output_of_compose_1(service: dict[str, Any]) -> None:
+    """Rewrite what Compose 1 prints but cannot read: a port range in the long form, and duplicates from a merge."""
     for index, port in enumerate(service.get("ports", ())):
         if isinstance(port, dict) and "-" in str(port.get("published")) and "host_ip" not in port:
             service["ports"][index] = f"{port['published']}:{port['target']}/{port.get('protocol', 'tcp')}"

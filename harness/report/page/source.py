@@ -324,7 +324,12 @@ def read(run_dir: Path) -> Source:
     else:
         end_us = max(length_us, table.end_us)
 
-    guess = results.details.get("exercised", {}).get("guess") if results and results.valid is True else ""
+    notes = []
+    if results is not None and results.valid is True:
+        figures_of_run = results.details.get("exercised", {})
+        if guess := figures_of_run.get("guess"):  # it has switched off a check
+            notes.append(guess)
+
     bisected = None
     failure_excerpt = None
     if failure is not None:
@@ -343,7 +348,7 @@ def read(run_dir: Path) -> Source:
         bands=bands_of(faults, end_us / 1e6),
         figures=figures,
         story=_text(run_dir / files.STORY),
-        notes=[guess] if guess else [],
+        notes=notes,
         failure_us=failure_us,
         messages=trace.messages,
         is_changed=is_changed,
