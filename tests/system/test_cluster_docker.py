@@ -121,7 +121,8 @@ def make_docker(directory, *options):
 
 @pytest.mark.exclusive
 def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path, golden):
-    done = make_docker(tmp_path, "--seed", "1")
+    # Each fault of this seed lasts about half a second or more. One of 100 ms may end before a packet meets it.
+    done = make_docker(tmp_path, "--seed", "229")
     assert done.returncode == 0, done.stdout + done.stderr
     golden("tests/golden/pass-docker.txt", whole_output(done.stdout))
     assert "a second checker agrees;" in done.stdout
