@@ -12,6 +12,7 @@ x-node: &node
   cap_add: [NET_ADMIN] # for tc, by hand: docker-compose exec -u 0 n1 tc ...
   environment:
     RAFT_DATA_DIR: /data
+    RAFT_PROXY: "true" # a redirect would name a host that only the containers can resolve
     RAFT_MEMBER: >-
       n1=n1:7000,n1:8000 n2=n2:7000,n2:8000 n3=n3:7000,n3:8000 n4=n4:7000,n4:8000 n5=n5:7000,n5:8000
 

@@ -127,28 +127,36 @@ def test_others_whose_folder_has_the_same_name_do_not_remove_it(environment, tmp
         compose(tmp_path, *file, "down", "-v")
 
 
-def test_runs_on_running_containers_leave_other_keys_alone(environment, cli, tmp_path):
+def started(environment):
+    """Start the cluster, and return a function that requests the key k1 on a port until the response is no error."""
+
     def output_of(*argv):
         return subprocess.run(
             argv, cwd=ROOT, env=environment, check=True, capture_output=True, text=True
         ).stdout
 
-    compose = ("docker-compose", "-f", "docker/compose.yaml")
-    curl = (
-        "curl",
-        "-sf",
-        "--retry",
-        "60",
-        "--retry-delay",
-        "1",
-        "--retry-all-errors",
-        "http://127.0.0.1:8000/v1/keys/k1",
-    )
-    output_of(*compose, "up", "-d")
-    output_of(*curl, "-X", "PUT", "-d", '"mine"')
+    def request(port, *options):
+        retries = ("--retry", "60", "--retry-delay", "1", "--retry-all-errors")
+        return json.loads(output_of("curl", "-sf", *retries, *options, f"http://127.0.0.1:{port}/v1/keys/k1"))
+
+    output_of("docker-compose", "-f", "docker/compose.yaml", "up", "-d")
+    return request
+
+
+def test_every_port_takes_a_write(environment):
+    """The load balancer can pick a follower too. `curl -f` would take its redirect for a success."""
+    request = started(environment)
+    for port in PORTS:
+        request(port, "-X", "PUT", "-d", str(port))
+        assert request(8000)["value"] == port
+
+
+def test_runs_on_running_containers_leave_other_keys_alone(environment, cli, tmp_path):
+    request = started(environment)
+    assert request(8000, "-X", "PUT", "-d", '"mine"')["ok"]
     nodes = [f"--node={environment['COMPOSE_PROJECT_NAME']}_n{number}_1" for number in range(1, 6)]
     for _ in range(2):
         options = ("--fault", "none", "--time-limit", 1, "--seed", 1)
         result = cli("run", "--cluster", "compose", *nodes, *options, cwd=tmp_path)
         assert result.returncode == 0, result
-    assert json.loads(output_of(*curl))["value"] == "mine"
+    assert request(8000)["value"] == "mine"
