@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import re
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from splitbrain.checkers.history import History, Op, paired_places
 from splitbrain.harness.plan.operations import PlannedOp
@@ -18,7 +17,6 @@ WRITES_MAX = 50
 # If the history ends with this many unsuccessful writes, an earlier success proves nothing.
 FAILURES_AT_END = 10
 PAUSE_S = 0.1
-_TIMEOUT = re.compile("time.?out|timed out|deadline", re.IGNORECASE)
 
 
 def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
@@ -38,19 +36,6 @@ def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
         return []
     # Of the successful writes, repeat only register writes: a store may reject an element that it already has.
     return [op for op, outcome in writes if outcome != "ok" or op.f == "write"][-WRITES_MAX:]
-
-
-def _already_stored(ops: Sequence[Op], writes: Sequence[Op]) -> list[Op]:
-    """Return the writes of elements that a later read has returned, although their clients saw no success."""
-    elements = [op for op in writes if op.f != "write" and isinstance(op.value, int)]
-    missing = {(op.key, op.value) for op in elements}
-    for op in reversed(ops):  # the final reads usually have them all
-        if not missing:
-            break
-        if op.type == "ok" and not _is_write(op):
-            values = op.value if isinstance(op.value, list | tuple) else [op.value]
-            missing -= {(op.key, value) for value in values if isinstance(value, int)}
-    return [op for op in elements if (op.key, op.value) not in missing]
 
 
 def accepts_writes(ops: Sequence[Op], since_ns: int) -> bool:
@@ -99,16 +84,18 @@ async def probe(
 async def probe_recovery(
     ops: Sequence[Op], healed_ns: int, connect: Callable[[int], Client], timeout_s: float
 ) -> str | None:
-    """Probe with the last writes of a run. Return the error that shows that the cluster accepts none.
+    """Probe with the last writes of a run. Return the error that shows that the cluster accepts none."""
+    return await probe(_with_new_elements(writes_to_repeat(ops, healed_ns), ops), connect, timeout_s)
 
-    A store may reject an element that it already has. If there are only such writes, any prompt response is enough.
-    """
-    writes = writes_to_repeat(ops, healed_ns)
-    stored = _already_stored(ops, writes)
-    if unstored := [op for op in writes if op not in stored]:
-        return await probe(unstored, connect, timeout_s)
-    error = await probe(stored, connect, 0.0)
-    if error is None or not _TIMEOUT.search(error):
-        return None
-    error = await probe(stored, connect, timeout_s)
-    return error if error is not None and _TIMEOUT.search(error) else None
+
+def _with_new_elements(writes: Sequence[Op], ops: Sequence[Op]) -> Iterator[Op | PlannedOp]:
+    """Follow each write of an element by one of a new element: a store may have the old one, and reject it."""
+    new_elements = itertools.count(1 + max((op.value for op in ops if _adds_element(op)), default=0))
+    for op in writes:
+        yield op
+        if _adds_element(op):
+            yield PlannedOp(0, 0, op.f, op.key, next(new_elements))
+
+
+def _adds_element(op: Op) -> bool:
+    return type(op.value) is int and op.f != "write" and _is_write(op)

@@ -21,17 +21,20 @@ def test_a_write_that_outlasts_the_probe_is_repeated_once(timeout_s, outcomes, e
     assert asyncio.run(write_probe.probe(writes, lambda _: client, timeout_s)) == error
 
 
-@pytest.mark.parametrize(
-    ("elements", "response", "error"),
-    [([1, 2], "duplicate key", None), ([1], "read-only", "read-only"), ([1, 2], "timed out", "timed out")],
-)
-def test_a_store_may_reject_only_an_element_that_it_has(elements, response, error):
-    events = [("add", 1, "ok"), ("add", 2, "info"), ("read", elements, "ok")]
+@pytest.mark.parametrize("stored", [[1], [1, 2]])
+@pytest.mark.parametrize("error", [None, "read-only", "timed out"])
+def test_a_store_may_reject_an_element_that_it_has_but_not_a_new_one(stored, error):
+    events = [("add", 1, "ok"), ("add", 2, "info"), ("read", stored, "ok")]
     ops = []
     for process, (f, value, outcome) in enumerate(events):
         for kind in ("invoke", outcome):
             ops.append(Op(len(ops), len(ops), process, kind, f, "k", value))
+
+    def add(_f, _key, element):
+        refusal = "duplicate key" if element in stored else error
+        return mock.Mock(type="info" if refusal else "ok", error=refusal)
+
     client = mock.AsyncMock()
-    client.invoke.return_value = mock.Mock(type="info", error=response)
+    client.invoke.side_effect = add
     assert asyncio.run(write_probe.probe_recovery(ops, 100, lambda _: client, 1e-9)) == error
     assert client.invoke.called
