@@ -120,7 +120,11 @@ def expand_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[st
     """
     suites: dict[str, tuple[str, Mapping[str, Any]]] = {}
     for table, given in tables.items():
-        shared = dict(given) if isinstance(given, dict) else {}
+        if not isinstance(given, dict):
+            raise ConfigError(
+                f"{file}: suites.{table} is no table; begin each suite with a line [suites.NAME]"
+            )
+        shared = dict(given)
         versions = shared.pop("versions", {"": {}})  # by default one unnamed version that overrides nothing
         if not (
             versions and isinstance(versions, dict) and all(isinstance(v, dict) for v in versions.values())

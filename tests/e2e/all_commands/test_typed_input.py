@@ -107,6 +107,8 @@ def test_a_file_with_one_suite_runs_that_suite(cli, tmp_path):
         (SUITE + "versions = { x = {}, y = {} }", "has the suites a-x and a-y"),
         ("nodes = 3\n" + SUITE, "nodes is outside of any suite"),
         ("suites = 1", "there is no suite"),
+        ('[suites]\nsystem = "etcd"', "suites.system is no table"),
+        ('[[suites.db]]\nsystem = "etcd"', "suites.db is no table"),
     ],
 )
 def test_any_other_file_of_suites_is_explained(cli, tmp_path, command, text, message):
