@@ -17,6 +17,7 @@ A `Call` is an invocation with its completion.
 from __future__ import annotations
 
 import re
+import statistics
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -247,9 +248,13 @@ def _is_apart(call: Call, calls: Sequence[Call], cited: set[int], cells: Mapping
     others = [other for other in calls if other is not call]
     if _is_label(call, [other for other in others if id(other) not in cited], cells):
         return False
-    if len(peer_cells) < 2:  # too few to have a usual value, so it is compared with all operations
-        peer_cells = [cells[id(other)] for other in others]
-    return _differs_from_usual(cell, peer_cells)
+    # The usual value of all operations counts if the peers are too few to have one, or if most of them share it.
+    all_cells = [cells[id(other)] for other in others]
+    if len(peer_cells) < 2:
+        return _differs_from_usual(cell, all_cells)
+    usual = statistics.mode(all_cells)
+    is_shared = usual is not None and 2 * peer_cells.count(usual) > len(peer_cells)
+    return _differs_from_usual(cell, peer_cells) or (is_shared and _differs_from_usual(cell, all_cells))
 
 
 def _looks_like_failure(cell: Hashable, values: Collection[Hashable], *, trusts_digits: bool) -> bool:

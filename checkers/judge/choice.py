@@ -351,11 +351,15 @@ class _Shape:
         )
 
     def _is_g2(self) -> bool:
-        """Whether each operation inserts into one of two tables, as ``insert [null, 7]`` does in Jepsen's G2 test."""
+        """Whether each operation inserts into one of two tables, as ``insert [null, 7]`` does in Jepsen's G2 test.
+
+        That pair may follow its key, as in ``[3, [null, 7]]``.
+        """
         for op in _sample_invocations(self.history):
-            is_pair = isinstance(op.value, list | tuple) and len(op.value) == 2
-            if op.f != "insert" or not is_pair or None not in op.value:
-                return False
+            match op.f, op.value:
+                case "insert", [None, _] | [_, None] | [_, [None, _] | [_, None]]:
+                    continue
+            return False
         return True
 
     def _is_kafka(self) -> bool:

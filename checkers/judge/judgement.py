@@ -108,7 +108,12 @@ def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
     That is so if it is truncated, if it lacks the start times that the check needs, or if no operation succeeded. A
     violation stands in all these cases, unless the missing part of a file could explain it.
     """
-    if verdict.valid == "invalid" and history.truncated and _may_lack_explanation(verdict, history):
+    if verdict.valid == "invalid" and history.truncated and history.origin.has_whole_operations:
+        if not _may_lack_explanation(verdict, history):
+            note = (
+                "this is a violation only if every client appears before the cut; else check the whole file"
+            )
+            return replace(verdict, notes=(*verdict.notes, note))
         cause = "the history is truncated, and an operation that is missing may explain what the others saw"
         return Verdict(
             valid="unknown",
@@ -143,8 +148,6 @@ def _may_lack_explanation(verdict: Verdict, history: History) -> bool:
     Events are logged as they happen, but a whole operation only after its end. So if the file follows the times, each
     client may have begun a missing operation after its last one. If it has one log after another, any may be missing.
     """
-    if not history.origin.has_whole_operations:
-        return False
     latest_start_ns = -math.inf
     last_ends_ns: dict[int, int] = {}  # by process
     for call in sorted(calls_of(history), key=lambda call: call.invoke.index):

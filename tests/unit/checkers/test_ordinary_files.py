@@ -34,6 +34,16 @@ def test_the_inserts_of_jepsens_test_select_g2(layout):
     assert verdict_of(log, layout).checker == "g2"
 
 
+def test_the_inserts_of_jepsens_test_may_hold_their_keys():
+    events = [
+        f"{{:process 0 :type :{kind} :f :insert :value [7 {pair}]}}\n"
+        for pair in ("[nil 1]", "[2 nil]")
+        for kind in ("invoke", "ok")
+    ]
+    verdict = check(parse_history("".join(events).encode()))
+    assert (verdict.checker, verdict.valid) == ("g2", "invalid")
+
+
 # -- results that are objects ---------------------------------------------------------------------------------------
 
 
@@ -98,7 +108,9 @@ def test_the_missing_operation_of_a_cut_file_may_explain_a_read(layout):
 def test_a_violation_stands_if_every_client_went_on_before_the_cut(layout):
     steps = [("write", 1), ("write", 2), ("read", 1), ("read", 2), ("read", 2), ("read", 2), ("read", 2)]
     log = [{"process": n % 2, "f": f, "value": value} for n, (f, value) in enumerate(steps)]
-    assert check(cut(log, layout)).valid == "invalid"
+    verdict = check(cut(log, layout))
+    assert verdict.valid == "invalid"
+    assert "only if every client appears before the cut" in str(verdict.notes)
 
 
 def test_a_cut_file_with_one_log_after_another_blames_nothing():

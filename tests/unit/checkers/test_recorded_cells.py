@@ -441,6 +441,13 @@ def test_a_cell_that_sets_a_commit_apart_is_asked_about(layout, column, fine, fa
     assert verdict_of(log, layout, fields=option)
 
 
+def test_a_cell_that_only_commits_have_is_asked_about_although_many_have_it(layout):
+    readers = [record for n in range(8) for record in txn(select(1, 10), select(2, 20), x="ab"[n % 4 == 0])]
+    skew = write_skew({}, {"x": "b"})[len(SETUP) :]
+    with pytest.raises(HistoryError, match="outcome=x:b=fail"):
+        verdict_of([{"x": "a"} | record for record in (*SETUP, *readers, *skew)], layout)
+
+
 def stale_read_among_many():
     """Four clients take turns. The last read is stale, and belongs to the last client."""
     log = []
