@@ -9,7 +9,7 @@ Before any fault, all clients send a few operations at once, to see which load t
 
 If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
 If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is. But after a fault
-that the runs never inject, an exit is only a warning. For example, a leader may fence itself after a pause. And nodes
+that the runs never inject, the exit of its target is only a warning: a leader may fence itself after a pause. And nodes
 that the runs kill one at a time may need an operator if they were down together, so they are then restarted in turn.
 A cluster that neither fails over nor ever holds an election is assumed to have a fixed primary: its failover time is 0.
 
@@ -216,7 +216,7 @@ class _Calibration:
         self.capacity: Capacity | None = None
         self._scope, self._restarts = scope, restarts
         self.killed_unlike_runs: Sequence[str] = ()
-        self._has_paused_unlike_runs = False
+        self._paused_unlike_runs: set[str] = set()  # the nodes that it has paused, although no run does
         self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
         self.failure, self.lacks_failover = "", False
         self.run_dir = store.create(Path(plan.config.store), plan)
@@ -255,12 +255,14 @@ class _Calibration:
     @property
     def crashes(self) -> list[str]:
         """The messages of the exits that no fault excuses."""
-        return [] if self._has_paused_unlike_runs else unexcused(self._cluster.exits())
+        return unexcused(
+            ended for ended in self._cluster.exits() if ended.node not in self._paused_unlike_runs
+        )
 
     @property
     def tolerated_exits(self) -> list[str]:
         """The messages of the exits that a run with the chosen faults would not have had."""
-        return unexcused(self._cluster.exits()) if self._has_paused_unlike_runs else []
+        return unexcused(ended for ended in self._cluster.exits() if ended.node in self._paused_unlike_runs)
 
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""
@@ -448,7 +450,7 @@ class _Calibration:
 
     async def _pause(self, leader: str) -> None:
         if leader not in self._scope.paused:
-            self._has_paused_unlike_runs = True
+            self._paused_unlike_runs.add(leader)
         await self._cluster.pause(leader)
 
     def _expects_failover(self) -> bool:

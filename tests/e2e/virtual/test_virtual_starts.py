@@ -57,6 +57,13 @@ class FencesItself(RaftKv):
         script = f'mkfifo tick; (while {tick}; do :; done; echo fenced; kill -ABRT $$) & exec "$@"'
         return ["bash", "-c", script, "bash", *super().start(node)]
 
+class DiesAtTakeover(RaftKv):
+    failover_s = None
+
+    def start(self, node):
+        watch = 'while read line; do [[ $line != *"leader in term 2" ]] || kill -ABRT $$; done'
+        return ["bash", "-c", f'exec "$@" &> >({watch})', "bash", *super().start(node)]
+
 class DiesEarly(Logged):
     script = '(sleep 1; echo disk is gone; echo; echo; kill -ABRT $$) & :'
 
@@ -216,3 +223,9 @@ def test_the_exit_of_the_paused_leader_counts_only_if_a_fault_pauses(run, faults
     assert (done.returncode == 0) == passes, done
     assert "fenced" in done.stdout + done.stderr
     assert ("a node exited while the system was measured" in done.stdout) != passes
+
+
+def test_a_pause_of_the_leader_excuses_no_exit_of_its_successor(run):
+    done = run("DiesAtTakeover", "--fault", "partition", "--time-limit", 1, "--restart", 0)
+    assert done.returncode == 1, done
+    assert "a node exited while the system was measured" in done.stdout
