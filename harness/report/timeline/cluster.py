@@ -200,6 +200,7 @@ class ClusterTimeline:
                 + (f" (default {defaults[name]})" if name in defaults and value == given[name] else "")
             )
             for name, value in nondefault_settings(concealed(config)).items()
+            if name not in defaults or given[name] != defaults[name]  # a sweep may draw the default
         ]
         return [*lines, *_wrap(f"non-default settings: {', '.join(settings)}")] if settings else lines
 

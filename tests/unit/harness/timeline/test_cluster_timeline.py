@@ -139,7 +139,8 @@ def test_each_other_kind_of_failure_has_its_reason():
 
 def test_a_story_names_the_bug_the_settings_and_the_members_and_leaves_out_who_was_turned_away():
     config = Config(
-        nodes=3, time_limit_s=0.6, rate_hz=20.0, faults=(), bug="stale-read", system_options={"snapshot_entries": 3}
+        nodes=3, time_limit_s=0.6, rate_hz=20.0, faults=(), bug="stale-read",
+        system_options={"snapshot_entries": 3, "lease_reads": False},
     )  # fmt: skip
     plan = plans.draw(config, 3)
     gone = FaultEvent(
@@ -148,6 +149,7 @@ def test_a_story_names_the_bug_the_settings_and_the_members_and_leaves_out_who_w
     text = timeline(msgspec.structs.replace(plan, faults=(gone,)))
     assert "the seeded bug: the leader answers reads from its memory" in text
     assert "settings: snapshot_entries 3 (default 500)" in text
+    assert "lease_reads" not in text
     assert "is removed from the cluster" in text
     assert "now has the members n" in text
     assert "NotLeader" not in text
