@@ -42,6 +42,10 @@ def fields_of(name: str, unit: Unit) -> dict[str, float]:
         raise FaultError(
             f"fault {name!r}: {base} takes no amount; for the time that a fault lasts, give --fault-length"
         )
+    if (base, number, match["unit"]) == ("reorder", 100, "%"):
+        raise FaultError(
+            f"fault {name!r}: if all messages overtake, their order stays; give less, as in {base}:50%"
+        )
     if unit == "%" and match["unit"] == "%" and 0 < number <= 100:
         return {"probability": number / 100}
     delay_ms = 1000 * number if match["unit"] == "s" else number

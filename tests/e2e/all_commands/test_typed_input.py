@@ -32,6 +32,7 @@ SHORT = ("--time-limit", 3, "--rate", 20, "--seed", 1)
         ("run --fault latency:200", "or an amount with its unit, as in latency:200ms"),
         ("run --fault latency:10%", "must be a time"),
         ("run --fault loss:101%", "up to 100%"),
+        ("run --fault reorder:100%", "their order stays"),
         ("run --fault kill:5s", "give --fault-length"),
         ("run --fault partition,kil", "did you mean 'kill'?"),
     ],
