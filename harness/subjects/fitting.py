@@ -236,6 +236,21 @@ def propose_measurements(
                 _propose_measured(choices, log, is_campaign=is_campaign)
 
 
+def propose_restart_of_plan(choices: Choices, plan: plans.Plan, log: Log) -> None:
+    """For a fault plan that restarts nodes, measure that time if the adapter declares only the failover time.
+
+    The bound of a stall follows from both.
+    """
+    config, adapter = choices.config, system_of(choices.config).adapter
+    if adapter is None or not adapter.failover_s or not _can_measure(config):
+        return
+    given = (config.failover_s, config.restart_s, adapter.restart_s, adapter.stall_bound_s)
+    scope = _scope_in([plan])
+    if scope.restarted and all(time_s is None for time_s in given):
+        measured = _measure(replace(config, failover_s=adapter.failover_s), log, scope=scope)
+        _complete(choices, MEASURED, restart_s=_rounded_up_ms(measured.timing.restart_ms) / 1000)
+
+
 def _propose_measured(choices: Choices, log: Log, *, is_campaign: bool) -> None:
     config = choices.config
     if not _all_kinds(config) or None not in (config.failover_s, config.restart_s):
@@ -334,7 +349,9 @@ def _can_measure(config: Config) -> bool:
     return is_own_cluster and system_of(config).adapter is not None
 
 
-def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurement:
+def _measure(
+    config: Config, log: Log, *, is_optional: bool = False, scope: Scope | None = None
+) -> Measurement:
     system = system_of(config)
     adapter = system.adapter
     assert adapter is not None, "see `_can_measure`"
@@ -352,7 +369,7 @@ def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurem
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
-    scope = _scope_of_faults(config)
+    scope = scope or _scope_of_faults(config)
     rate_hz = config.rate_hz if config.workload in PROMPT_WORKLOADS else 0.0
 
     def measure() -> Measurement:

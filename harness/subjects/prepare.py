@@ -231,7 +231,6 @@ def prepare(
         validated = validate_config(with_added_faults(choices.config))
         choices.adopt(IMPLIED, replace(validated, faults=choices.config.faults))
     if fault_plan is not None:
-        times = "ignored"  # the file gives the times of its faults
         choices.adopt("implied by the fault plan", _for_fault_plan(choices.config, fault_plan))
     if purpose == "run":
         # This precedes fitting, after which the default faults would look like the user's choice.
@@ -280,6 +279,10 @@ def _fit(
     if request.variation == "none" or request.config.scenario is not None:  # otherwise each seed adds them
         choices.adopt("extended by `added_faults`", with_added_faults(choices.config))
     if not is_fitted or times == "ignored":
+        return {}
+    if request.fault_plan is not None:  # the file gives the times of its faults
+        if times == "measured":
+            fitting.propose_restart_of_plan(choices, replace(request, config=choices.config).plan(0), log)
         return {}
     if times == "measured" or request.purpose != "draft":
         fitting.reject_unused_upgrade(with_added_faults(choices.config))

@@ -171,7 +171,7 @@ class Service(OldAttributeNames, ABC):
         has_unique_terms: whether two leaders of one term are a violation.
         may_have_shards: whether `has_unique_terms` is only assumed. If several nodes then lead from the start, they are
             taken for the leaders of different shards, and not for a violation.
-        promises_majority: the adapter itself sets `serves_with_majority = True`, so it is never taken for shards.
+        promises_majority: the adapter itself sets `serves_with_majority = True`, so any majority must serve.
         tells_digests, reports_version: whether a node reports digests of its data, and whether it reports its version.
         membership: the requests that change the membership.
         member_traits: for an adapter, how it changes the membership instead.

@@ -247,8 +247,8 @@ class System(OldAttributeNames):
             it, an application gets 180 s.
         status_timeout_s: the timeout of `leads`.
         has_unique_terms: whether a term that `leads` returns may have only one leader. Set it to False if each shard
-            counts its own terms, or if a new leader may report the previous term. Unless the adapter sets it, or
-            `serves_with_majority = True`, several leaders before any load or fault are taken for shards.
+            counts its own terms, or if a new leader may report the previous term. Unless the adapter sets it, several
+            leaders before any load or fault are taken to count their own terms.
         remove_if_empty: lock files that a crash may leave empty, and that an operator would remove before a restart.
         volatile_files: patterns of files that serve only as shared memory, such as `*-shm`. On `virtual`, a power loss
             leaves them as they are. With any other writable mapping, it cannot be simulated.

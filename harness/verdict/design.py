@@ -7,6 +7,8 @@ For example, n1 and n2 both claim to lead before any load or fault:
     serves_with_majority = False   shards                          no majority must serve
     serves_with_majority = True    one leader, and a wrong claim   any majority must serve
 
+Whether a term has only one leader is a separate declaration, `has_unique_terms`: shards may promise a majority too.
+
 No other module of `harness.verdict` or `harness.run` reads such signs. So a second bug cannot excuse the first in one
 check, and be overruled in another.
 """
@@ -146,7 +148,7 @@ def guess_of(design: Design, last_claims: Collection[str]) -> str:
     claims = design.first_claims if len(design.first_claims) > 1 else last_claims
     guess = "have no leader" if design.is_leaderless else "have shards"
     remedy = "if any majority must serve, add `serves_with_majority = True` to the adapter"
-    if design.denies_majority:
+    if design.denies_majority or design.promises_majority:
         remedy = "if a term may have only one leader, add `has_unique_terms = True` to the adapter"
     checks = ", nor ".join([f"{unchecked[0]} was not checked", *unchecked[1:]])
     cause = f"{', '.join(claims)} claimed to lead at once, so the system is assumed to {guess}"

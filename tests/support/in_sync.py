@@ -149,6 +149,19 @@ class PromisingShards(Shards):
     has_unique_terms, serves_with_majority = False, True
 
 
+class PromisingShardsWithTerms(Shards):
+    serves_with_majority = True
+
+
+class SlowToRestart(Promising):
+    """Only a measurement can show how long it needs."""
+
+    persists_data, restart_s = True, None
+
+    def start(self, node):
+        return ["sh", "-c", '[ -e started ] && sleep 13; : > started; exec "$@"', "sh", *super().start(node)]
+
+
 class Unmeasured(Promising):
     """No other node ever takes over, which only a measurement can show."""
 

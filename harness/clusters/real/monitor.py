@@ -100,7 +100,6 @@ class Monitor:
         """Whether we take the system to be sharded: its adapter leaves that open, and it began with several leaders."""
         return (
             self._service.may_have_shards
-            and not self._service.promises_majority
             and sum(term is not None for term in self.first_leaders.values()) > 1
         )
 

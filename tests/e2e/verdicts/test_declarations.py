@@ -92,3 +92,18 @@ def test_a_pass_names_its_guess_and_no_declaration_shortens_its_outage(run, tmp_
     outage_s = float(re.search(r"outage +no \w+ of key .* for ([\d.]+) s", done.stdout)[1])
     assert outage_s > 10
     assert stored(tmp_path, "results.json")["design"]["has_shards"] == (adapter != "PromisingShards")
+
+
+def test_a_promise_of_a_majority_says_nothing_about_terms(run):
+    done = run("PromisingShardsWithTerms", "--fault", "none", "--time-limit", 3)
+    assert done.returncode == 0, done
+    assert "election safety was not checked" in done.stdout
+    assert "add `has_unique_terms = True`" in done.stdout
+
+
+def test_the_restart_of_a_fault_plan_gets_the_time_that_it_needs(run, tmp_path):
+    event = {"start_ms": 0, "stop_ms": 500, "fault": {"fault": "kill", "aim": "all"}}
+    (tmp_path / "kill.json").write_text(json.dumps([event]))
+    done = run("SlowToRestart", "--fault-plan", "kill.json")
+    assert done.returncode == 0, done
+    assert stored(tmp_path, "results.json")["design"]["restart_s"] >= 13
