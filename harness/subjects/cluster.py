@@ -37,6 +37,7 @@ from splitbrain.harness.errors import (
     Valid,
 )
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.requests import WORKLOAD_SETTINGS
 from splitbrain.harness.plan.run_kinds import kinds_of_seeds
 from splitbrain.harness.plan.run_table import ROWS
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
@@ -348,6 +349,8 @@ def _with_kinds(result: Result, task: Task) -> Result:
         "skipped": skipped,
         "narrowing": narrowing if result.exercise.profile else None,
     }
+    if task.prepared.variation != "search" or not WORKLOAD_SETTINGS.isdisjoint(task.prepared.explicit):
+        changes["sweep_workloads"] = ()  # no seed draws another workload
     # Unlike `replace` in some versions of msgspec, the constructor derives the released fields.
     return replace(result, exercise=exercise.Exercise(**asdict(result.exercise) | changes))
 

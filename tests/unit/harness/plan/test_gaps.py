@@ -237,3 +237,20 @@ def test_the_gap_of_unused_workloads_names_the_one_that_its_step_runs():
     assert before.title == "the workload set"
     assert before.obstacle.gives == ("--workload", "set")
     assert after.title == "the workload counter"
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"), [("", "raise the budget"), ("--workload register", "give --workload")]
+)
+def test_more_seeds_are_advised_for_a_workload_only_if_they_draw_it(prepared, words, advice):
+    lines = [
+        'sweep_workloads = ["register", "set"]',
+        "def add(self, db, key, element): ...",
+        "def elements(self, db, key): ...",
+    ]
+    [gap] = (
+        gap
+        for gap in gaps_of(prepared(words, lines))
+        if re.search(r"did not run: .*\bset(,|$)", gap.description)
+    )
+    assert advice in gap.obstacle.remedy
