@@ -30,7 +30,7 @@ ALLOWED_SKIPS = {
     r"this kernel has netem": "the test is about kernels without netem",
     r"(netem|duplicate): ": "a kernel without netem runs these tests in a guest (test_nemesis_uml.py)",
     r"no cowsql-demo": "the affected version is in neither Debian 12 nor conda-forge",
-    r"no build of (redisraft|toydb|nuraft|openldap)": "these versions have no package",
+    r"no build of (redisraft|toydb|hashicorp|nuraft|openldap)": "these versions have no package",
     r"no server of an example": "the servers of examples/protocols take a gigabyte, and no built-in adapter needs them",
     r"(consul|mariadb\S*|nats-server|rabbitmq-server|raftkv|zkServer.sh) is not installed": (
         "`.ci/prepare` installs no server for a single test of test_external.py"

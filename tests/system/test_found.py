@@ -26,7 +26,7 @@ FROM_PYPI = {
     "openldap": "ldap3",
 }
 FROM_CONDA = {"vault": "vault=2.0.1", "postgresql": "postgresql=18.6", "minio": "minio-server=2025.01.20"}
-FROM_SOURCE = ("redisraft", "toydb", "nuraft", "openldap")
+FROM_SOURCE = ("redisraft", "toydb", "hashicorp", "nuraft", "openldap")
 PROGRAMS = {"beanstalkd": "beanstalkd", "cowsql": "cowsql-demo"} | dict.fromkeys(FROM_CONDA, "micromamba")
 
 

@@ -90,7 +90,7 @@ class RaftServer(Registers, System):
     """The base class for our servers on Raft libraries."""
 
     has_unique_terms = atomic_scans = True
-    survives: Sequence[str] = ("power-loss",)
+    survives: Sequence[str] = ("power-loss", "disk-error", "clock")
 
     def start(self, node: Node) -> list[str]:
         raise NotImplementedError

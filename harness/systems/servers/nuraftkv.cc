@@ -146,6 +146,14 @@ nuraft::raft_params parameters() {
     settings.election_timeout_lower_bound_ = 500;
     settings.election_timeout_upper_bound_ = 1000;
     settings.snapshot_distance_ = settings.reserved_log_items_ = std::stoi(option("SNAPSHOT_ENTRIES"));
+    if (option("TRAILING_LOGS", "1") == "0") settings.reserved_log_items_ = 0;
+    settings.enable_randomized_snapshot_creation_ = option("RANDOM_SNAPSHOTS") == "1";
+    settings.max_append_size_ = settings.log_sync_batch_size_ = std::stoi(option("APPEND_ENTRIES", "100"));
+    settings.leadership_expiry_ = std::stoi(option("LEADERSHIP_EXPIRY_MS"));
+    settings.grace_period_of_lagging_state_machine_ = std::stoi(option("GRACE_PERIOD_MS"));
+    settings.use_bg_thread_for_urgent_commit_ = option("APPEND_THREAD", "1") == "1";
+    settings.use_full_consensus_among_healthy_members_ = option("FULL_CONSENSUS") == "1";
+    if (option("SINGLE_MUTEX") == "1") settings.locking_method_type_ = nuraft::raft_params::single_mutex;
     settings.use_bg_thread_for_snapshot_io_ = option("SNAPSHOT_THREAD") == "1";
     settings.max_log_gap_in_stream_ = option("STREAMING") == "1" ? 10 : 0;
     settings.use_new_joiner_type_ = JOINS == "new-joiner";
@@ -186,6 +194,7 @@ int main(int count, char** words) {
     nuraft::asio_service::options network;
     network.thread_pool_size_ = 4;
     network.streaming_mode_ = option("STREAMING") == "1";
+    network.crc_on_entire_message_ = network.crc_on_payload_ = option("CHECKSUMS") == "1";
     raft_server::init_options start;
     start.skip_initial_election_timeout_ = joins && state->load_config() == founders;
     start.raft_callback_ = note_role;

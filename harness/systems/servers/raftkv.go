@@ -79,6 +79,19 @@ func (r *registers) Apply(entry *raft.Log) interface{} {
 	return "ok"
 }
 
+// batchingRegisters lets the library apply several entries in one call.
+type batchingRegisters struct{ *registers }
+
+func (r batchingRegisters) ApplyBatch(entries []*raft.Log) []interface{} {
+	responses := make([]interface{}, len(entries))
+	for position, entry := range entries {
+		if entry.Type == raft.LogCommand {
+			responses[position] = r.Apply(entry)
+		}
+	}
+	return responses
+}
+
 func (r *registers) held(key string) string {
 	if value, ok := r.Values[key]; ok {
 		return value
@@ -272,6 +285,66 @@ func (t loggingTransport) Consumer() <-chan raft.RPC {
 	return requests
 }
 
+// monotonicStore forbids gaps in the log, as raft-wal does. The library then clears the log after a snapshot arrives.
+type monotonicStore struct{ raft.LogStore }
+
+func (monotonicStore) IsMonotonic() bool { return true }
+
+// option returns the number in a variable, or 0.
+func option(name string) int {
+	number, _ := strconv.Atoi(os.Getenv("RAFTKV_" + name))
+	return number
+}
+
+// setIfKnown sets a field of a struct that older releases of the library lack.
+func setIfKnown(settings interface{}, name string, value interface{}) {
+	if field := reflect.ValueOf(settings).Elem().FieldByName(name); field.IsValid() {
+		field.Set(reflect.ValueOf(value))
+	}
+}
+
+func newSettings(name string) *raft.Config {
+	settings := raft.DefaultConfig()
+	settings.LocalID = raft.ServerID(name)
+	settings.HeartbeatTimeout = 500 * time.Millisecond
+	settings.ElectionTimeout = 500 * time.Millisecond
+	settings.LeaderLeaseTimeout = 250 * time.Millisecond
+	settings.ShutdownOnRemove = false // a removed leader may be added again
+	if entries := uint64(option("SNAPSHOT_ENTRIES")); entries > 0 {
+		settings.SnapshotThreshold, settings.TrailingLogs = entries, entries
+		settings.SnapshotInterval = 250 * time.Millisecond
+	}
+	if option("NO_TRAILING_LOGS") != 0 {
+		settings.TrailingLogs = 0
+	}
+	if entries := option("APPEND_ENTRIES"); entries > 0 {
+		settings.MaxAppendEntries = entries
+	}
+	setIfKnown(settings, "BatchApplyCh", option("BATCHING") != 0)
+	setIfKnown(settings, "PreVoteDisabled", option("NO_PRE_VOTE") != 0)
+	return settings
+}
+
+func newTransport(address string) raft.Transport {
+	settings := &raft.NetworkTransportConfig{MaxPool: 3, Timeout: time.Second}
+	setIfKnown(settings, "MaxRPCsInFlight", option("RPCS_IN_FLIGHT"))
+	transport, err := raft.NewTCPTransportWithConfig(address+":7000", nil, settings)
+	fatal(err)
+	return loggingTransport{transport}
+}
+
+func newLog(store raft.LogStore) raft.LogStore {
+	if option("MONOTONIC_LOG") != 0 {
+		store = monotonicStore{store}
+	}
+	if entries := option("CACHED_ENTRIES"); entries > 0 {
+		cache, err := raft.NewLogCache(entries, store)
+		fatal(err)
+		return cache
+	}
+	return store
+}
+
 func main() {
 	name := flag.String("name", "", "this node")
 	data := flag.String("data", "raft", "its directory")
@@ -299,27 +372,16 @@ func main() {
 	fatal(err)
 	snapshots, err := raft.NewFileSnapshotStore(*data, 2, os.Stderr)
 	fatal(err)
-	transport, err := raft.NewTCPTransport(own+":7000", nil, 3, time.Second, os.Stderr)
-	fatal(err)
-	settings := raft.DefaultConfig()
-	settings.LocalID = raft.ServerID(*name)
-	settings.HeartbeatTimeout = 500 * time.Millisecond
-	settings.ElectionTimeout = 500 * time.Millisecond
-	settings.LeaderLeaseTimeout = 250 * time.Millisecond
-	settings.ShutdownOnRemove = false // a removed leader may be added again
-	if entries, _ := strconv.ParseUint(os.Getenv("RAFTKV_SNAPSHOT_ENTRIES"), 10, 64); entries > 0 {
-		settings.SnapshotThreshold, settings.TrailingLogs = entries, entries
-		settings.SnapshotInterval = 250 * time.Millisecond
-	}
-	if field := reflect.ValueOf(settings).Elem().FieldByName("PreVoteDisabled"); field.IsValid() { // since 1.7
-		field.SetBool(os.Getenv("RAFTKV_NO_PRE_VOTE") != "")
-	}
 	journal, err := os.OpenFile(filepath.Join(*data, "applied"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	fatal(err)
 	syncDirectory(*data)
 	syncDirectory(filepath.Dir(*data))
 	state := &registers{contents: contents{Values: map[string]string{}}, journal: journal}
-	node, err := raft.NewRaft(settings, state, store, store, snapshots, loggingTransport{transport})
+	var machine raft.FSM = state
+	if option("BATCHING") != 0 {
+		machine = batchingRegisters{state}
+	}
+	node, err := raft.NewRaft(newSettings(*name), machine, newLog(store), store, snapshots, newTransport(own))
 	fatal(err)
 	if !*joins {
 		if err := node.BootstrapCluster(raft.Configuration{Servers: members}).Error(); err != raft.ErrCantBootstrap {
