@@ -281,6 +281,7 @@ class RunRecord:
         profile: the profile of real servers.
         follows_elections: see `Plan`.
         clients_cpu_share: the CPU time of an adapter's clients in the load, per second; 0 if it is not known.
+        machine_load: on real time, the load average for each core at the end of the run; else 0.
         assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
         refusals: by the index of a completion, the error of each node that had refused its operation.
         answered_polls_s: when each real node answered the regular poll of its status.
@@ -317,6 +318,7 @@ class RunRecord:
     disk_losses: Sequence[DiskLoss] = ()
     assumed_settle_s: float = 0.0
     clients_cpu_share: float = 0.0
+    machine_load: float = 0.0
     settled_index: int | None = None
     site_faults: SiteFaults = field(default_factory=dict)
     has_rewritten_files: bool = False

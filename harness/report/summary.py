@@ -130,6 +130,8 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
             notes += report.check_lines(check)
     if results.verdict == "valid":
         lines += _coverage(execution)
+    elif figures := exercise.of_checks(execution.checks):
+        notes += figures.busy_machine_notes()
     lines += [*notes, *report.node_clock_lines(facts), *repeatability]
     return notes_last(lines)
 

@@ -25,6 +25,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
@@ -191,6 +193,8 @@ class _Runner:
         record.has_rewritten_files = injector.site_guide.has_rewritten_files
         if not self._plan.config.cluster_kind.is_simulated:
             record.profile = profile_in(self._plan)
+        if self._plan.config.repeatability == "statistical" and sys.platform != "win32":
+            record.machine_load = round(os.getloadavg()[0] / (os.cpu_count() or 1), 1)
 
     def _end(self, reason: Reason, text: str = "") -> None:
         """Set the run's one ending. It keeps the time of the first reason, and the weightiest reason."""

@@ -34,6 +34,7 @@ LEADER_HITS_MIN = 10
 MANY_ERRORS = 20
 ERRORS_KEPT = 20  # for each kind of operation
 NODES_SHOWN = 9
+BUSY_LOAD = 2.0  # the load average for each core at which a task waits as long as it runs
 FIXED_PRIMARY_NOTE = (
     "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
     "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"
@@ -93,6 +94,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         searched_s: the part of `load_s` in runs whose `longest_outage` is known.
         guess: the checks that a guess of the system's design has switched off (`harness.verdict.design`).
         follower_wait_s: the measured wait for a silent follower, if a verdict has depended on it.
+        machine_load: the highest of the runs; see `RunRecord`.
         judged_writes, backed_writes: see `harness.record.quorums.Quorums`.
         harmless_proofs, proofs_s: by kind of suspicion, the proofs that showed nothing; and the time of all proofs.
         gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
@@ -151,6 +153,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     backgrounds: dict[str, int] = {}
     guess: str = ""
     follower_wait_s: float = 0.0
+    machine_load: float = 0.0
 
     def __post_init__(self) -> None:
         fields = (
@@ -200,6 +203,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         return Exercise(
             longest_outage=max(outages, key=lambda outage: (outage.seconds, outage.seed or 0), default=None),
             follower_wait_s=max(self.follower_wait_s, other.follower_wait_s),
+            machine_load=max(self.machine_load, other.machine_load),
             guess=self.guess or other.guess,
             searched_s=self.searched_s + other.searched_s,
             longest_stall=max(stalls, key=lambda stall: (stall.seconds, stall.seed or 0), default=None),
@@ -251,6 +255,13 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             outage_s=self.outage_s + other.outage_s,
             longest_outage_s=max(self.longest_outage_s, other.longest_outage_s),
         )
+
+    def busy_machine_notes(self) -> list[str]:
+        """Return a note for the verdict `unknown`, if a run on real time had to share the CPUs with much other work."""
+        if self.machine_load < BUSY_LOAD:
+            return []
+        busy = f"the machine was busy, with a load average of {self.machine_load:g} for each core"
+        return [f"note: {busy}; that can make a verdict unknown, so try again with less other work"]
 
     def crashed_sites(self) -> tuple[int, int]:
         """Return the number of sites at which a node was crashed, and of those at which it could be."""

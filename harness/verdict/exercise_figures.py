@@ -144,6 +144,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         excused_exits=count_excused(record.exits).total(),
         has_unexpected_election=has_unexpected_election,
         follower_wait_s=record.follower_wait.seconds,
+        machine_load=record.machine_load,
         judged_writes=record.facts.quorums.writes,
         backed_writes=record.facts.quorums.backed_writes,
         sites=record.sites,

@@ -341,3 +341,22 @@ def test_every_other_kind_bites_for_real(tmp_path, until_all_was_seen):
     until_all_was_seen(
         once, seen, random="which node leads when the members change, and whether a crash point is reached"
     )
+
+
+@pytest.mark.parametrize(
+    ("command", "load", "is_unknown"),
+    [
+        ("run --seed 1", 3, True),
+        ("run --seed 1", 1, True),
+        ("run --seed 1", 3, False),
+        ("sweep --seeds 1 --as-stated", 3, True),
+    ],
+)
+def test_an_unknown_verdict_names_a_busy_machine(
+    cli, tmp_path, monkeypatch, inline_workers, command, load, is_unknown
+):
+    monkeypatch.setattr(os, "getloadavg", lambda: (load * os.cpu_count(), 0, 0))
+    options = ("--cluster", "local", "--nodes", 1, "--fault", "none", "--time-limit", 1, "--recovery", 0)
+    done = cli(*command.split(), *options, "--rate", 0.001 if is_unknown else 20, cwd=tmp_path)
+    assert done.returncode == (2 if is_unknown else 0), done
+    assert ("busy, with a load average of 3 for each core" in done.stdout) == (is_unknown and load == 3)
