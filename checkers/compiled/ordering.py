@@ -102,7 +102,7 @@ class OrderSearch:
     _excluded_in: Ints  # for each version, the value of `steps` when `_pick` last found it excluded
 
     # For each node:
-    _begun: Ints  # the time at which its transaction began
+    _begun: Ints  # the time before which it cannot lie; usually that at which its transaction began
     _ended: Ints  # the time at which that completed; `NEVER`, a huge number, if its outcome is unknown
     _position: Ints  # its index in `_order`; `NONE` if its transaction took no effect
     _first_edge: Ints  # the head of a linked list of the edges that leave it; `_next_edge` has the links
@@ -147,7 +147,7 @@ class OrderSearch:
             versions: the columns of the history, as a `checkers.transactions.versions.Versions`.
             split: 1 for snapshot isolation, and 0 for a serial order.
             previous: for each transaction, one that it must follow in its process, or -1.
-            begun: for each, a time. It must follow all that completed before that time.
+            begun: for each node, a time. It must follow all transactions that completed before that time.
             estimate: for each node, a number by which the first order is sorted. That order must respect `begun`,
                 and no start may have a higher number than its commit.
         """
@@ -165,14 +165,14 @@ class OrderSearch:
         self._write_start = versions.write_start
         self._writes = versions.writes
         self._is_waived = full(len(self._reads) + len(self._writes), 0)
-        self._is_noted = full(len(begun), 0)
+        self._is_noted = full(len(previous), 0)
         self._value_of = full(0, 0)
         self._alike_start = full(0, 0)
         self._alike = full(0, 0)
         self._excluded_in = full(0, 0)
 
         # The first order: the nodes of the transactions that took effect, sorted by their estimates.
-        nodes = len(begun) << split  # how many there are
+        nodes = len(begun)  # how many there are
         self._begun = full(nodes, 0)
         self._ended = full(nodes, 0)
         self._position = full(nodes, NONE)
@@ -184,7 +184,7 @@ class OrderSearch:
             node = by_estimate[n]
             t = node >> split
             if took_effect[t] == 1:
-                self._begun[node] = begun[t]
+                self._begun[node] = begun[node]
                 self._ended[node] = ended[t]
                 self._position[node] = order.size
                 order.append(node)

@@ -163,7 +163,7 @@ def _doubt_on_cells(
     """`cited` has the statements of the cited transactions, which may share a cell that is no label."""
     succeeded = [call for call in calls if call.status == "ok"]
     for field in fields:
-        cells = {id(call): _comparable(field.cell_of(call), call) for call in succeeded}
+        cells = {id(call): _comparable(field.cell_of(call), call) for call in calls}
         if _describes_key(succeeded, cells):
             continue
         apart = [

@@ -130,7 +130,7 @@ def _search_of(
         write_start=write_start,
         writes=_column(range(write_start[-1])),
     )
-    begun = _column(call.call for call in calls)
+    begun = _column(call.call for call in calls for _ in range(1 + split))
     # The midpoints are doubled, so that they are whole. A transaction that is split has one for each of its nodes.
     midpoints = _column(call.call + (call.ret or call.call) for call in calls for _ in range(1 + split))
     search = OrderSearch(columns, split, _column(previous), begun, midpoints)

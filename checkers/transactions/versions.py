@@ -104,7 +104,8 @@ class Versions:
         """Search for an order that respects `time_order`, store it in `rank`, and count what contradicts it.
 
         The order is serial; with `has_snapshots`, transactions may overlap as under snapshot isolation. The search
-        starts with each snapshot next to its commit; with `are_old`, as long before it as possible.
+        starts with each snapshot next to its commit; with `are_old`, as long before it as possible. The commits then
+        keep real time, as they do if only the reads come from a replica that lags.
         """
         columns = self.columns
         txn_count = len(columns.call)
@@ -117,12 +118,12 @@ class Versions:
             begun = full(txn_count, 0)  # before every completion
 
         split = int(has_snapshots)
-        estimate = commits = self._estimated_times(time_order, previous)
+        estimate = commits = self._estimated_times(REAL_TIME_ORDER if are_old else time_order, previous)
+        earliest = begun
         if has_snapshots:
-            estimate = full(2 * txn_count, 0)
-            estimate[0::2] = self._oldest_snapshots(commits, previous) if are_old else commits
-            estimate[1::2] = commits
-        search = OrderSearch(self, split, previous, begun, estimate)
+            estimate = _by_node(self._oldest_snapshots(commits, previous) if are_old else commits, commits)
+            earliest = _by_node(begun, columns.call if are_old and self.has_real_time else begun)
+        search = OrderSearch(self, split, previous, earliest, estimate)
         steps_each = _OLD_SNAPSHOT_STEPS_EACH if are_old else _ORDER_STEPS_EACH
         steps_max = _ORDER_STEPS + steps_each * txn_count
         is_finished = False
@@ -422,3 +423,11 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
         transactions_of_steps(columns.op_start, longest),
         lists=lists,
     )
+
+
+def _by_node(of_starts: Column, of_commits: Column) -> Column:
+    """Return a column for the nodes of split transactions, in which each start is followed by its commit."""
+    column = full(2 * len(of_starts), 0)
+    column[0::2] = of_starts
+    column[1::2] = of_commits
+    return column

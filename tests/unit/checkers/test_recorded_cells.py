@@ -484,6 +484,14 @@ def test_few_operations_show_no_usual_value_of_a_field_that_mostly_differs(layou
     assert verdict_of(log, layout).valid == "invalid"
 
 
+def test_failed_operations_show_that_a_field_mostly_differs(layout):
+    log = [op("write", "k", 1), op("write", "k", 2), op("read", "k", result=2), op("read", "k", result=1)]
+    log += [op("write", "k", value, status="fail") for value in range(3, 9)]
+    sizes = (2842, 1524, 986, 581, 2403, 449, 877, 1120, 3510, 97)
+    log = [{"status": "ok"} | record | {"x": size} for record, size in zip(log, sizes, strict=True)]
+    assert verdict_of(log, layout).valid == "invalid"
+
+
 def test_a_label_of_a_client_excuses_nothing_if_all_its_operations_are_cited(layout):
     log = [
         op("read", "k"),

@@ -74,12 +74,19 @@ def test_a_correct_store_passes_without_the_dependency_graph(monkeypatch, store,
 
 
 @pytest.mark.integration
-def test_old_snapshots_need_few_steps(monkeypatch):
+@pytest.mark.parametrize(
+    ("count", "seed", "shape"),
+    [
+        (3000, 0, {"clients": 4, "keys": 1000, "steps": 3, "timeouts": 0.01, "lag_max": 50_000}),
+        (6000, 11, {"clients": 24, "keys": 500, "steps": 6, "lag_max": 20_000}),
+    ],
+)
+def test_old_snapshots_need_few_steps(monkeypatch, count, seed, shape):
     monkeypatch.setattr(versions, "_ORDER_STEPS", 0)
     monkeypatch.setattr(versions, "_ORDER_STEPS_EACH", 0)
     monkeypatch.delattr(violations, "_refine_and_decide")
-    shape = stores.Shape(clients=4, keys=1000, steps=3, timeouts=0.01, retires_keys=False, lag_max=50_000)
-    history = stores.make(3000, lists=False, store="replica", shape=shape)
+    shape = stores.Shape(retires_keys=False, **shape)
+    history = stores.make(count, lists=False, store="replica", seed=seed, shape=shape)
     assert check_rw_register(history, model="snapshot-isolation").valid == "valid"
 
 
