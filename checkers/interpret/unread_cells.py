@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import re
 import statistics
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -285,8 +285,16 @@ def _mostly_differ(cells: Collection[Hashable]) -> bool:
 def _is_label(call: Call, others: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:
     """Whether the cell of this call is a label, judging by the `others`."""
     cell = cells[id(call)]
-    if {cells[id(other)] for other in others if other.process == call.process} == {cell}:
-        return True
+    cells_by_client = defaultdict(list)
+    for other in others:
+        cells_by_client[other.process].append(cells[id(other)])
+    if own_cells := cells_by_client.get(call.process):
+        if set(own_cells) == {cell}:
+            return True
+    else:  # its client did nothing else, so the other clients must each keep a cell of their own
+        kept = {frozenset(theirs) for theirs in cells_by_client.values() if len(theirs) > 1}
+        if len(kept) > 1 and all(len(theirs) == 1 for theirs in kept):
+            return True
     of_other_names = [cells[id(other)] for other in others if other.f != call.f]
     return of_other_names.count(cell) > _RARE_SHARE * len(of_other_names)
 

@@ -508,6 +508,15 @@ def test_a_label_of_a_client_excuses_nothing_if_all_its_operations_are_cited(lay
     assert verdict_of(log, layout).valid == "invalid"
 
 
+def test_a_client_with_one_operation_has_a_label_if_the_others_have_theirs(layout):
+    log = [op("write", "k", 1), op("write", "j", 1), *[op("read", "k", result=1)] * 4, op("read", "k")]
+    clients = (0, 0, 1, 1, 1, 1, 2)
+    log = [
+        record | {"process": client, "x": "abc"[client]} for record, client in zip(log, clients, strict=True)
+    ]
+    assert verdict_of(log, layout).valid == "invalid"
+
+
 def test_an_exception_to_a_usual_value_is_asked_about(layout):
     log = [record | {"x": "strong"} for record in stale_read_among_many()]
     log[-1]["x"] = "eventual"
