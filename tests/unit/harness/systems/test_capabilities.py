@@ -57,7 +57,10 @@ def test_a_subclass_keeps_a_capability_or_its_line_restores_it(name, overridden)
             inherited = capability(subclass, own.name)
             if own.is_on and not inherited.is_on:
                 assert (inherited.is_lost, base.__name__ in inherited.obstacle.reason) == (True, True)
-                assert capability(with_line(subclass, *inherited.obstacle.lines), own.name).is_on
+                if own.name == "clock":  # its remedy is a flag
+                    assert inherited.obstacle.gives == ("--add-fault", "clock")
+                else:
+                    assert capability(with_line(subclass, *inherited.obstacle.lines), own.name).is_on
             else:
                 assert (inherited.is_on, inherited.is_lost) == (own.is_on, False)
 

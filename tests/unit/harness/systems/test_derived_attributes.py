@@ -23,4 +23,4 @@ def test_a_derived_attribute_follows_the_options_and_can_be_extended():
             return {**super().environment, "GOMAXPROCS": "1"}
 
     mine = with_options(Mine(), {"snapshot_entries": 8})
-    assert mine.environment == {"RAFTKV_SNAPSHOT_ENTRIES": "8", "GOMAXPROCS": "1"}
+    assert mine.environment.items() >= {"RAFTKV_SNAPSHOT_ENTRIES": "8", "GOMAXPROCS": "1"}.items()

@@ -7,7 +7,7 @@ from splitbrain.harness.systems.capabilities import capabilities_of
 from splitbrain.harness.systems.tuning import system_of
 from tests.manual import ROOT
 
-NEW = {"digests", "delete", "scan", "atomic_scans", "power-loss"}
+NEW = {"digests", "delete", "scan", "atomic_scans", "power-loss", "disk-error", "clock"}
 
 
 @pytest.mark.parametrize(
