@@ -27,6 +27,7 @@ from splitbrain.checkers.history.scans import PRESENT
 from splitbrain.checkers.transactions import Transaction
 from splitbrain.checkers.transactions.lifetimes import keeps_real_time, loosened
 from splitbrain.checkers.transactions.replay import Row, View
+from splitbrain.checkers.transactions.versions import by_node
 
 #: In events of the history. The last one leaves nothing of real time.
 _SLACKS = (0, 4, 8, 16, 32, 64, 128, 256, 1 << 40)
@@ -107,19 +108,16 @@ def _search_of(
             value_of[version] = number
 
     reads = []  # for each transaction, a version with the value of each read
-    previous = []
-    last_of_process: dict[int, int] = {}
-    for t, transaction in enumerate(transactions):
+    for transaction in transactions:
         reads.append([alike[item][0] for item in _first_reads(transaction) if item in alike])
-        previous.append(last_of_process.get(transaction.call.process, -1))
-        if transaction.committed:
-            last_of_process[transaction.call.process] = t
 
-    calls = [transaction.call for transaction in transactions]
+    begun, ended, midpoints = _times_of(transactions)
+    if split:  # a start and its commit get the same times
+        begun, midpoints = by_node(begun, begun), by_node(midpoints, midpoints)
     write_start = _starts(map(len, writes))
     columns = SimpleNamespace(
-        columns=SimpleNamespace(ret=_column(NEVER if call.ret is None else call.ret for call in calls)),
-        took_effect=_column(call.status != "fail" for call in calls),
+        columns=SimpleNamespace(ret=ended),
+        took_effect=_column(transaction.call.status != "fail" for transaction in transactions),
         key_of=_column(key_of),
         writer_of=_column(writer_of),
         row_position=full(len(key_of), FREE),
@@ -130,14 +128,37 @@ def _search_of(
         write_start=write_start,
         writes=_column(range(write_start[-1])),
     )
-    begun = _column(call.call for call in calls for _ in range(1 + split))
-    # The midpoints are doubled, so that they are whole. A transaction that is split has one for each of its nodes.
-    midpoints = _column(call.call + (call.ret or call.call) for call in calls for _ in range(1 + split))
-    search = OrderSearch(columns, split, _column(previous), begun, midpoints)
+    search = OrderSearch(columns, split, _previous_in_process(transactions), begun, midpoints)
     search.match_values(
         value_of, _starts(map(len, alike.values())), _column(chain.from_iterable(alike.values()))
     )
     return search
+
+
+def _times_of(transactions: Sequence[Transaction]) -> tuple[Column, Column, Column]:
+    """Return when each transaction began and ended, and its midpoint, which is doubled so that it is whole."""
+    begun, ended, midpoints = [], [], []
+    for transaction in transactions:
+        call = transaction.call
+        begun.append(call.call)
+        if call.ret is None:  # its outcome is unknown
+            ended.append(NEVER)
+            midpoints.append(2 * call.call)
+        else:
+            ended.append(call.ret)
+            midpoints.append(call.call + call.ret)
+    return _column(begun), _column(ended), _column(midpoints)
+
+
+def _previous_in_process(transactions: Sequence[Transaction]) -> Column:
+    """Return for each transaction the last committed one of its process before it, or -1."""
+    previous = []
+    last_of_process: dict[int, int] = {}
+    for t, transaction in enumerate(transactions):
+        previous.append(last_of_process.get(transaction.call.process, -1))
+        if transaction.committed:
+            last_of_process[transaction.call.process] = t
+    return _column(previous)
 
 
 def _last_writes(t: int, transaction: Transaction) -> dict[Any, Row]:

@@ -121,8 +121,8 @@ class Versions:
         estimate = commits = self._estimated_times(REAL_TIME_ORDER if are_old else time_order, previous)
         earliest = begun
         if has_snapshots:
-            estimate = _by_node(self._oldest_snapshots(commits, previous) if are_old else commits, commits)
-            earliest = _by_node(begun, columns.call if are_old and self.has_real_time else begun)
+            estimate = by_node(self._oldest_snapshots(commits, previous) if are_old else commits, commits)
+            earliest = by_node(begun, columns.call if are_old and self.has_real_time else begun)
         search = OrderSearch(self, split, previous, earliest, estimate)
         steps_each = _OLD_SNAPSHOT_STEPS_EACH if are_old else _ORDER_STEPS_EACH
         steps_max = _ORDER_STEPS + steps_each * txn_count
@@ -425,7 +425,7 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
     )
 
 
-def _by_node(of_starts: Column, of_commits: Column) -> Column:
+def by_node(of_starts: Column, of_commits: Column) -> Column:
     """Return a column for the nodes of split transactions, in which each start is followed by its commit."""
     column = full(2 * len(of_starts), 0)
     column[0::2] = of_starts
