@@ -292,8 +292,9 @@ def _is_label(call: Call, others: Sequence[Call], cells: Mapping[int, Hashable])
         if set(own_cells) == {cell}:
             return True
     else:  # its client did nothing else, so the other clients must each keep a cell of their own
-        kept = {frozenset(theirs) for theirs in cells_by_client.values() if len(theirs) > 1}
-        if len(kept) > 1 and all(len(theirs) == 1 for theirs in kept):
+        kept = {frozenset(theirs) for theirs in cells_by_client.values()}
+        has_repeats = len(others) > len(cells_by_client)
+        if has_repeats and len(kept) > 1 and all(len(theirs) == 1 for theirs in kept):
             return True
     of_other_names = [cells[id(other)] for other in others if other.f != call.f]
     return of_other_names.count(cell) > _RARE_SHARE * len(of_other_names)

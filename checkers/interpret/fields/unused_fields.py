@@ -13,7 +13,7 @@ mappings must be tried; an assumption with only a subject just lists the field a
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ from splitbrain.checkers.history.assumptions import (
     on_annotation,
     remedy_for_unread,
 )
-from splitbrain.checkers.history.synonyms import CONTROLS, REMOVALS
+from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, REMOVALS
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.fields import vocabulary, word
 from splitbrain.checkers.interpret.fields.field_table import (
@@ -345,7 +345,11 @@ class UnusedFields(FieldTable):
             is_status = is_status_name(name) and has_success_word
         else:
             is_status = is_status_name(name)
-        is_flag = set(others) <= {"0", "1"} and not self._depends_only_on_f(words)
+        is_flag = (
+            set(others) <= {"0", "1"}
+            and not self._depends_only_on_f(words)
+            and len(self._words_of_committed_begins(words, success_words)) <= 1
+        )
         if is_status or is_flag:
             # Some word must mean success. If the file does not show which, it is the first harmless one.
             if not has_success_word and self._some_operation_never_succeeds(words, success_words):
@@ -359,6 +363,20 @@ class UnusedFields(FieldTable):
         """Whether the field follows from the kind of operation."""
         pairs = {(self.events[position].f, spelling) for position, spelling in words.items()}
         return len(pairs) == len({f for f, _ in pairs})
+
+    def _words_of_committed_begins(self, words: Mapping[int, str], success_words: set[str]) -> set[str]:
+        """Return the words on the begins of committed transactions. None of those can have failed."""
+        word_by_client: dict[Hashable, str] = {}
+        found = set()
+        for position, spelling in words.items():
+            op = self.events[position]
+            if op.f == BEGIN:
+                word_by_client[op.process] = spelling
+            elif op.f in CONTROLS and op.process in word_by_client:
+                word_of_begin = word_by_client.pop(op.process)
+                if op.f == COMMIT and spelling in success_words:
+                    found.add(word_of_begin)
+        return found
 
     def _some_operation_never_succeeds(self, words: Mapping[int, str], success_words: set[str]) -> bool:
         """Whether some kind of operation never has one of the `success_words`."""

@@ -508,9 +508,9 @@ def test_a_label_of_a_client_excuses_nothing_if_all_its_operations_are_cited(lay
     assert verdict_of(log, layout).valid == "invalid"
 
 
-def test_a_client_with_one_operation_has_a_label_if_the_others_have_theirs(layout):
+@pytest.mark.parametrize("clients", [(0, 0, 1, 1, 1, 1, 2), (1, 0, 1, 1, 1, 1, 2), (2, 0, 1, 1, 1, 1, 1)])
+def test_a_client_with_one_operation_has_a_label_if_the_others_have_theirs(layout, clients):
     log = [op("write", "k", 1), op("write", "j", 1), *[op("read", "k", result=1)] * 4, op("read", "k")]
-    clients = (0, 0, 1, 1, 1, 1, 2)
     log = [
         record | {"process": client, "x": "abc"[client]} for record, client in zip(log, clients, strict=True)
     ]
@@ -583,3 +583,15 @@ def test_a_pass_needs_no_time_for_its_notes(layout):
     verdict = verdict_of([*SETUP, *txn(select(1, 10))], layout, "serializable")
     spent = Budget(seconds=1, started_s=-1)
     assert notes_on_missed_commits(grouped, verdict, Request(None, (), spent, "auto", "all", "none")) == []
+
+
+def test_a_flag_is_no_outcome_if_committed_transactions_began_with_both_its_values(layout):
+    def log(first_begin):
+        records = [*txn(op("put", 1, 10)), *txn(op("put", 2, 20)), *txn(select(1, 10), select(2, 20))]
+        flags = (first_begin, 0, 0, 0, 0, 1, 0, 0, 0, 0)
+        return [record | {"x": flag} for record, flag in zip(records, flags, strict=True)]
+
+    assert verdict_of(log(first_begin=1), layout).valid == "valid"
+    if layout != "events":  # there the invocations have the flag too, so it is never an outcome
+        with pytest.raises(HistoryError, match='the field "x"'):  # the second commit may have failed
+            verdict_of(log(first_begin=0), layout)
