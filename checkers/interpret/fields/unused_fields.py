@@ -392,7 +392,10 @@ class UnusedFields(FieldTable):
             column[position] not in (None, "") and self.events[position].f in VALUE_RETURNING
             for position in ok_positions
         )
-        is_candidate = has_answers and (leaf(name) in RESULT_NAMES or bool(self.reads_without_answers()))
+        # A begin returns no data, so a field that varies among begins is a label or an ID.
+        on_begins = {word(column[position]) for position in ok_positions if self.events[position].f == BEGIN}
+        may_fill_reads = len(on_begins) <= 1 and bool(self.reads_without_answers())
+        is_candidate = has_answers and (leaf(name) in RESULT_NAMES or may_fill_reads)
         if self._is_in_only_answer(name):  # the whole object, such as a document
             return [f"result={name.partition('.')[0]}", *([f"result={name}"] if is_candidate else [])]
         is_flag = all(isinstance(column[position], bool | None) for position in ok_positions)

@@ -595,3 +595,15 @@ def test_a_flag_is_no_outcome_if_committed_transactions_began_with_both_its_valu
     if layout != "events":  # there the invocations have the flag too, so it is never an outcome
         with pytest.raises(HistoryError, match='the field "x"'):  # the second commit may have failed
             verdict_of(log(first_begin=0), layout)
+
+
+def test_a_field_that_varies_among_begins_is_not_the_result_of_reads(layout):
+    def log(second_begin):
+        records = [*txn(select(1, None), op("put", 1, 10)), *txn(select(2, None), end="rollback", process=1)]
+        cells = (1, 2, 3, 4, second_begin, 6, 7)
+        return [record | {"x": cell} for record, cell in zip(records, cells, strict=True)]
+
+    assert verdict_of(log(second_begin=5), layout, initial={}).valid == "valid"
+    if layout != "events":
+        with pytest.raises(HistoryError, match="result=x"):
+            verdict_of(log(second_begin=1), layout, initial={})
