@@ -363,7 +363,8 @@ class _NightRunner:
             self._context.recheck_runs += 1
             for recheck in rechecks:
                 self._add_recheck_result(recheck, kind, task, result, is_trial=is_trial)
-            if self._context.note_other_bugs(rechecks, task, result):
+            is_fair = kind.group != "slow" or rechecks[0].failure.check in result.broken  # see `slow_motion`
+            if is_fair and self._context.note_other_bugs(rechecks, task, result):
                 self._kept_runs.add(result.run_dir)
             self._discard_unless_kept(result)
 

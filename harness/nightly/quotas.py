@@ -1,6 +1,6 @@
 """How many trials of each kind must pass before a failure counts as fixed.
 
-The kinds form three groups (`harness.reproduce.trials.Kind`), and each must pass by itself.
+The kinds form four groups (`harness.reproduce.trials.Kind`), and each must pass by itself.
 
 saved, exact   Their measured rate gives the number (`harness.reproduce.evidence`). A rate holds only for the mixture of
                kinds on which it was measured, so each kind gets the share that it had then.
@@ -9,6 +9,7 @@ suite          Half a fix can pass all of those, and leaves a bug of an unknown 
                If a kind of seed has a short form, that takes a part of its number. Whole seeds must still be
                enough to show the bug at the rate at which the suite has, since an edit may only have delayed it.
                They must also draw each listed value of each option.
+slow           Each runs once (`harness.reproduce.slow_motion`).
 
 A kind whose trials keep failing in another way is left out, and so is a saved plan that gets no verdict. The failure
 stays open if the suite's own seeds get none.
@@ -44,6 +45,7 @@ def needed(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
     quotas = _by_rate(failure, exact) | (
         _by_weight(saved, BESIDE_EXACT_FORM) if exact else _by_rate(failure, saved)
     )
+    quotas |= {kind.name: 1 for kind in kinds if kind.group == "slow"}
     if not suite:
         return quotas
     unmeasured, found = Evidence().needed(is_deterministic=suite[0].is_deterministic), failure.in_suite

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from splitbrain.harness.nightly import quotas
 from splitbrain.harness.nightly.findings import FAILING, Finding, Uncovered
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.reproduce import failpoints, trials
+from splitbrain.harness.reproduce import failpoints, slow_motion, trials
 from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.reproduce.evidence import MEASURE_S, MEASURED_TIMES, Evidence
 from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step, next_step
@@ -160,11 +160,8 @@ class Recheck:
     def _plan_trials(self) -> None:
         load_s = self.saved.needed_load_s
         short_kinds = filter(None, (trials.shortened(kind, load_s) for kind in self._suite_kinds))
-        self.finding.all_kinds = [
-            *trials.kinds_of(self.saved, self._unfired),
-            *short_kinds,
-            *self._suite_kinds,
-        ]
+        kinds = [*trials.kinds_of(self.saved, self._unfired), *short_kinds, *self._suite_kinds]
+        self.finding.all_kinds = [*kinds, *slow_motion.kinds_of(kinds, self.failure.check)]
 
     def next_kind(self, *, is_parallel: bool) -> Kind | None:
         """Return the kind of the trial that would add most to what is known; None if none would."""
@@ -197,8 +194,8 @@ class Recheck:
 
     def _measuring_kinds(self) -> list[Kind]:
         """Return the kinds of the cheapest group of saved plans."""
-        kinds = self._usable_kinds()
-        return [kind for kind in kinds if kind.group == kinds[0].group != "suite"]
+        kinds = [kind for kind in self._usable_kinds() if kind.group in ("saved", "exact")]
+        return [kind for kind in kinds if kind.group == kinds[0].group]
 
     def _is_measured(self) -> bool:
         if not (kinds := self._measuring_kinds()):
@@ -345,7 +342,8 @@ class Recheck:
         if finding.state == "unclear":
             finding.why = finding.why or (why,)
         self._useless_in_a_row[kind.name] += 1
-        if self._useless_in_a_row[kind.name] >= USELESS_MAX[kind.config.repeatability]:
+        useless_max = 1 if kind.group == "slow" else USELESS_MAX[kind.config.repeatability]
+        if self._useless_in_a_row[kind.name] >= useless_max:
             finding.uncovered.setdefault(kind.name, Uncovered(why, is_excused))
 
     def _count_for_other_kinds(self, kind: Kind, seed: int) -> None:

@@ -12,16 +12,16 @@ LEASE_S = 6.0
 class State:
     """Each key has a list of the values that were added to it."""
 
-    def __init__(self, forgets_at_s, stalls_at_s, has_lease, drops_after_pause):
+    def __init__(self, forgets_at_s, stalls_at_s, has_lease, drops_after_s):
         self.values, self.started_s, self.renewed_s = {}, time.monotonic(), time.monotonic()
         self.forgets_at_s, self.stalls_at_s, self.has_lease = forgets_at_s, stalls_at_s, has_lease
-        self.drops_after_pause, self.drops_until_s = drops_after_pause, 0.0
+        self.drops_after_s, self.drops_until_s = drops_after_s, 0.0
 
     def respond(self, command, key, value=None):
         now_s = time.monotonic()
         if self.has_lease and now_s > self.renewed_s + LEASE_S:
             self.values = {key: [-999]}  # a loss would hide behind the updates that have timed out meanwhile
-        if self.drops_after_pause and now_s > self.renewed_s + 2.5:
+        if self.drops_after_s and now_s > self.renewed_s + self.drops_after_s:
             self.drops_until_s = now_s + 1
         self.renewed_s = now_s
         if now_s < self.drops_until_s and command == "add":
@@ -56,7 +56,7 @@ import splitbrain  # noqa: E402 - a node needs only the lines above
 
 class Store(splitbrain.System):
     port, node_count, failover_s, restart_s = PORT, 1, 0.0, 0.1
-    forgets_at_s, stalls_at_s, has_lease, drops_after_pause = 0.0, 0.0, 0, 0
+    forgets_at_s, stalls_at_s, has_lease, drops_after_s = 0.0, 0.0, 0, 0.0
 
     def start(self, node):
         return [
@@ -67,7 +67,7 @@ class Store(splitbrain.System):
             self.forgets_at_s,
             self.stalls_at_s,
             self.has_lease,
-            self.drops_after_pause,
+            self.drops_after_s,
         ]
 
     def connect(self, node, timeout_s):

@@ -96,7 +96,7 @@ def test_a_lost_write_that_only_the_final_reads_show_is_cut_too(cli):
 
 def test_a_search_keeps_the_window_around_a_late_loss(cli, limit_shrinking):
     limit_shrinking(attempts=1)
-    options = ("--workload", "set", "--system-option", "drops_after_pause=1", "--time-limit", 80, "--rate", 5)
+    options = ("--workload", "set", "--system-option", "drops_after_s=2.5", "--time-limit", 80, "--rate", 5)
     Path("pause.json").write_text(json.dumps([PAUSE | {"start_ms": 50_000, "stop_ms": 53_000}]))
     done = cli("shrink", failing_run(cli, *options, "--fault-plan", "pause.json"), "--json")
     assert done.returncode == 1, done

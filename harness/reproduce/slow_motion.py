@@ -1,0 +1,103 @@
+"""Trials that run a saved plan several times slower, to find a fix that only waits longer.
+
+Suppose that a relay skips a row if a commit is 200 ms late, and that the fix waits a second for commits. No drawn
+latency is that long, so every other trial passes. Here the plan's times, delays and timeouts all grow, while the
+system's own timers stay. So the same race outlasts the wait.
+
+Only a built-in check of the history is judged like this: it holds however slow the network is. A system may rightly
+stall or exit under such faults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from random import Random
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.judge.catalogue import CHECKERS
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.reproduce import trials
+from splitbrain.harness.reproduce.trials import Kind
+from splitbrain.harness.subjects.base import Task
+from splitbrain.nemesis.plan import amounts
+from splitbrain.nemesis.plan.composition import names_in
+from splitbrain.nemesis.plan.faults import Disk, Latency, Reorder
+from splitbrain.nemesis.plan.schedule import FaultEvent
+
+FACTORS = (2, 4, 8)
+LENGTH_S_MAX = 240.0
+
+
+def kinds_of(kinds: Sequence[Kind], check: str) -> list[Kind]:
+    """Return the slow forms of the first of a failure's kinds that varies a saved plan on virtual time."""
+    if check != "linearizable" and check not in CHECKERS:
+        return []
+    kind = next((kind for kind in kinds if kind.plan and kind.config.cluster_kind.is_traced), None)
+    if kind is None or kind.plan is None or not kind.plan.faults or kind.plan.liveness is not None:
+        return []
+    if any(_states_strength(other.config) for other in kinds if other.group == "suite"):
+        return []
+    return [
+        Kind(
+            f"{kind.name}, {factor} times slower",
+            "slow",
+            _slow_config(kind.config, factor),
+            partial(_slow_trial, kind, factor),
+            weight=0.0,
+        )
+        for factor in FACTORS
+        if factor * kind.config.time_limit_s <= LENGTH_S_MAX
+    ]
+
+
+def _states_strength(config: Config) -> bool:
+    """Whether the user has said how long faults last, or how strong one is, as in `latency:50ms`."""
+    has_amount = any(amounts.split(name)[1] for name in names_in(config.faults))
+    return has_amount or config.fault_length_s is not None
+
+
+def _slow_trial(kind: Kind, factor: int, seed: int, turn: int, rng: Random) -> Task:
+    return trials.task_of(slowed(kind.task(seed, turn, rng).draw(), factor))
+
+
+def slowed(plan: Plan, factor: int) -> Plan:
+    """Return the plan with all its times, delays and timeouts multiplied."""
+    return replace(
+        plan,
+        config=_slow_config(plan.config, factor),
+        faults=tuple(_slow_event(event, factor) for event in plan.faults),
+        ops=tuple(replace(op, at_us=factor * op.at_us) for op in plan.ops),
+        load_end_ms=plan.load_end_ms and factor * plan.load_end_ms,
+    )
+
+
+def _slow_config(config: Config, factor: int) -> Config:
+    length_s = factor * config.time_limit_s
+    return replace(
+        config,
+        time_limit_s=length_s,
+        op_timeout_ms=SETTINGS["op_timeout_ms"].capped(factor * config.op_timeout_ms),
+        attempt_timeout_ms=SETTINGS["attempt_timeout_ms"].capped(factor * config.attempt_timeout_ms),
+        recovery_s=max(config.recovery_s, length_s),  # a backoff may have grown as long as the fault
+    )
+
+
+def _slow_event(event: FaultEvent, factor: int) -> FaultEvent:
+    fault = event.fault
+    if isinstance(fault, Latency):
+        fault = replace(fault, delay_ms=factor * fault.delay_ms, jitter_ms=factor * fault.jitter_ms)
+    elif isinstance(fault, Reorder):
+        fault = replace(fault, delay_ms=factor * fault.delay_ms)
+    elif isinstance(fault, Disk):
+        fault = replace(fault, sync_delay_ms=factor * fault.sync_delay_ms)
+    return replace(
+        event,
+        fault=fault,
+        start_ms=factor * event.start_ms,
+        stop_ms=factor * event.stop_ms,
+        when=event.when and replace(event.when, hold_ms=factor * event.when.hold_ms),
+    )
