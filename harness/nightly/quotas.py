@@ -9,7 +9,8 @@ suite          Half a fix can pass all of those, and leaves a bug of an unknown 
                If a kind of seed has a short form, that takes a part of its number. Whole seeds must still be
                enough to show the bug at the rate at which the suite has, since an edit may only have delayed it.
                They must also draw each listed value of each option.
-slow           Each runs once (`harness.reproduce.slow_motion`).
+slow           The saved plan in `harness.reproduce.slow_motion`. A rare failure is rare there too, so their number
+               follows that of the first two groups.
 
 A kind whose trials keep failing in another way is left out, and so is a saved plan that gets no verdict. The failure
 stays open if the suite's own seeds get none.
@@ -29,6 +30,8 @@ from splitbrain.harness.reproduce.trials import REAIMED, Kind
 SUITE_SEEDS = {"exact": 100, "checked": 30, "statistical": 11}
 #: The trials on a real cluster, if the exact form supplies the confidence.
 BESIDE_EXACT_FORM = 4
+#: The trials of each slow kind, as a share of those of the saved plans.
+SLOW_SHARE = 0.05
 
 
 def measured(failure: FailureRecord, kinds: Iterable[Kind]) -> Evidence:
@@ -45,7 +48,8 @@ def needed(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
     quotas = _by_rate(failure, exact) | (
         _by_weight(saved, BESIDE_EXACT_FORM) if exact else _by_rate(failure, saved)
     )
-    quotas |= {kind.name: 1 for kind in kinds if kind.group == "slow"}
+    slow_count = max(1, math.ceil(SLOW_SHARE * sum(quotas.values())))
+    quotas |= {kind.name: slow_count for kind in kinds if kind.group == "slow"}
     if not suite:
         return quotas
     unmeasured, found = Evidence().needed(is_deterministic=suite[0].is_deterministic), failure.in_suite

@@ -160,8 +160,9 @@ class Recheck:
     def _plan_trials(self) -> None:
         load_s = self.saved.needed_load_s
         short_kinds = filter(None, (trials.shortened(kind, load_s) for kind in self._suite_kinds))
-        kinds = [*trials.kinds_of(self.saved, self._unfired), *short_kinds, *self._suite_kinds]
-        self.finding.all_kinds = [*kinds, *slow_motion.kinds_of(kinds, self.failure.check)]
+        saved_kinds = trials.kinds_of(self.saved, self._unfired)
+        slow_kinds = slow_motion.kinds_of(saved_kinds, self._suite_kinds, self.failure.check)
+        self.finding.all_kinds = [*saved_kinds, *slow_kinds, *short_kinds, *self._suite_kinds]
 
     def next_kind(self, *, is_parallel: bool) -> Kind | None:
         """Return the kind of the trial that would add most to what is known; None if none would."""

@@ -28,18 +28,18 @@ from splitbrain.nemesis.plan.composition import names_in
 from splitbrain.nemesis.plan.faults import Disk, Latency, Reorder
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
-FACTORS = (2, 4, 8)
+FACTORS = (4, 8, 16)
 LENGTH_S_MAX = 240.0
 
 
-def kinds_of(kinds: Sequence[Kind], check: str) -> list[Kind]:
+def kinds_of(saved_kinds: Sequence[Kind], suite_kinds: Sequence[Kind], check: str) -> list[Kind]:
     """Return the slow forms of the first of a failure's kinds that varies a saved plan on virtual time."""
     if check != "linearizable" and check not in CHECKERS:
         return []
-    kind = next((kind for kind in kinds if kind.plan and kind.config.cluster_kind.is_traced), None)
+    kind = next((kind for kind in saved_kinds if kind.plan and kind.config.cluster_kind.is_traced), None)
     if kind is None or kind.plan is None or not kind.plan.faults or kind.plan.liveness is not None:
         return []
-    if any(_states_strength(other.config) for other in kinds if other.group == "suite"):
+    if any(_states_strength(other.config) for other in suite_kinds):
         return []
     return [
         Kind(

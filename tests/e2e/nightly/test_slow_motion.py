@@ -65,11 +65,20 @@ def slow_kinds(check="set", cluster="virtual", length_s=6, **suite):
     config = splitbrain.Config(cluster=cluster, faults=(), time_limit_s=length_s, rate_hz=1)
     plan = replace(splitbrain.draw_plan(config, 1), faults=(latency,))
     saved = trials.Kind("saved", "saved", config, lambda *_: trials.task_of(plan), plan=plan)
-    return slow_motion.kinds_of([saved, trials.Kind("seeds", "suite", replace(config, **suite), None)], check)
+    return slow_motion.kinds_of(
+        [saved], [trials.Kind("seeds", "suite", replace(config, **suite), None)], check
+    )
+
+
+@pytest.mark.parametrize(("rate", "count"), [(Evidence(5, 5), 1), (Evidence(5, 50), 9)])
+def test_a_rare_failure_has_more_slow_trials(rate, count):
+    slow = slow_kinds()[0]
+    record = corpus.FailureRecord(suite="s", signature="", since="", found_by="", by_kind={"saved": rate})
+    assert quotas.needed(record, [trials.Kind("saved", "saved", slow.config, None), slow])[slow.name] == count
 
 
 def test_delays_and_timeouts_grow_with_the_times():
-    plan = slow_kinds()[1].task(1, 0, None).plan
+    plan = slow_kinds()[0].task(1, 0, None).plan
     (event,) = plan.faults
     assert (event.start_ms, event.stop_ms, event.fault.delay_ms, event.fault.jitter_ms) == (
         4000,
@@ -88,7 +97,7 @@ def test_delays_and_timeouts_grow_with_the_times():
         ({"check": "recovery"}, 0),
         ({"check": "mine.py:InTime"}, 0),
         ({"cluster": "local"}, 0),
-        ({"length_s": 100}, 1),
+        ({"length_s": 50}, 1),
     ],
 )
 def test_which_failures_have_slow_trials(arguments, count):
