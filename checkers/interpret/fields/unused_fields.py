@@ -392,14 +392,25 @@ class UnusedFields(FieldTable):
             column[position] not in (None, "") and self.events[position].f in VALUE_RETURNING
             for position in ok_positions
         )
-        # A begin returns no data, so a field that varies among begins is a label or an ID.
-        on_begins = {word(column[position]) for position in ok_positions if self.events[position].f == BEGIN}
-        may_fill_reads = len(on_begins) <= 1 and bool(self.reads_without_answers())
+        may_fill_reads = bool(self.reads_without_answers()) and not self._is_label_of_statements(column)
         is_candidate = has_answers and (leaf(name) in RESULT_NAMES or may_fill_reads)
         if self._is_in_only_answer(name):  # the whole object, such as a document
             return [f"result={name.partition('.')[0]}", *([f"result={name}"] if is_candidate else [])]
         is_flag = all(isinstance(column[position], bool | None) for position in ok_positions)
         return [f"result={name}"] if is_candidate and not is_flag and not self.is_known_early(column) else []
+
+    def _is_label_of_statements(self, column: Sequence[Any]) -> bool:
+        """Whether the field varies among begins, which return no data, and has no written value on any read."""
+        on_begins, on_reads, written = set(), set(), set()
+        for position in self.client_positions:
+            op = self.events[position]
+            if op.f == BEGIN:
+                on_begins.add(word(column[position]))
+            elif op.f in VALUE_RETURNING:
+                on_reads.add(word(column[position]))
+            elif op.value is not None:
+                written.add(word(op.value))
+        return len(on_begins) > 1 and on_reads.isdisjoint(written)
 
     def _is_in_only_answer(self, name: str) -> bool:
         """Whether no read has a result, but some have an object of which this field is a member."""

@@ -607,3 +607,12 @@ def test_a_field_that_varies_among_begins_is_not_the_result_of_reads(layout):
     if layout != "events":
         with pytest.raises(HistoryError, match="result=x"):
             verdict_of(log(second_begin=1), layout, initial={})
+
+
+def test_a_field_with_ids_of_transactions_and_written_values_may_be_the_result_of_reads(layout):
+    log = [*txn(op("put", 1, 10), end="rollback"), *txn(op("select", 1, x=10), process=1)]
+    log[0]["x"], log[3]["x"] = 101, 102
+    if layout == "events":  # there the invocations have the field too
+        layout = "records"
+    with pytest.raises(HistoryError, match="result=x"):
+        verdict_of(log, layout, initial={})
