@@ -1006,7 +1006,7 @@ class _Fields(FieldTable):
     def _infer_result_field(self) -> None:
         """If no read has a result, look for the results in a field of any name.
 
-        It must be the only field that just reads have, and it must hold a value that was written.
+        It must be the only field that just the responses of reads have, and it must hold a value that was written.
         """
         reads = self.reads_without_answers()
         others = (
@@ -1020,6 +1020,7 @@ class _Fields(FieldTable):
             if not vocabulary.is_annotation(name)
             and any(column[position] is not None for position in reads)
             and all(column[position] in EMPTY for position in others)
+            and not self.is_known_early(column)
         ]
         if len(names) == 1 and any(
             hashable(value) in self._written

@@ -616,3 +616,10 @@ def test_a_field_with_ids_of_transactions_and_written_values_may_be_the_result_o
         layout = "records"
     with pytest.raises(HistoryError, match="result=x"):
         verdict_of(log, layout, initial={})
+
+
+def test_a_field_that_invocations_have_is_never_taken_for_the_result_of_reads(layout):
+    log = [op("read", 1, x=1), op("read", 0, x=0), op("write", 0, 1, x=0)]
+    assert verdict_of(log, "events", "kv", initial={}).valid == "valid"
+    if layout != "events":  # nothing tells it from a result there
+        assert verdict_of(log, layout, "kv", initial={}).valid == "invalid"
