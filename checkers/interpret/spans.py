@@ -401,6 +401,8 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
                 is_padding = False
             elif type(value) is not int or value != 0:
                 is_padding = value == ""
+            elif name in CLIENTS:  # threads are counted from 0
+                is_padding = (op.f, name) not in filled
             elif group not in RESPONSES or op.f in READS:  # the 0 is no answer; a read already has its own
                 is_padding = True
             elif op.f in ACKNOWLEDGED or (op.f in REMOVALS and name in padded):

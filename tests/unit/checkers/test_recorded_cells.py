@@ -623,3 +623,10 @@ def test_a_field_that_invocations_have_is_never_taken_for_the_result_of_reads(la
     assert verdict_of(log, "events", "kv", initial={}).valid == "valid"
     if layout != "events":  # nothing tells it from a result there
         assert verdict_of(log, layout, "kv", initial={}).valid == "invalid"
+
+
+def test_the_thread_0_is_a_label_like_any_other(layout):
+    threads = (0, 1, 0, 0, 0, 3, 2, 2, 1)
+    log = [*(op("write", "k", value) for value in range(1, 9)), op("read", "k", result=7)]
+    log = [record | {"thread": thread} for record, thread in zip(log, threads, strict=True)]
+    assert verdict_of(log, layout).valid == "invalid"
