@@ -366,28 +366,7 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
     if not any(rests):
         return columns
 
-    # The pairs of operation name and field that hold real data, because some value is not zero or empty.
-    filled = set()
-    write_shapes = set()  # the pairs of operation name and set of fields that successful writes have
-    zeros_of_writes = set()  # the pairs of operation name and field for which such a write has 0
-    for op in lines:
-        if op.type != "ok":
-            continue
-        is_write = op.f in WRITES
-        if is_write:
-            write_shapes.add((op.f, frozenset(rests[op.index])))
-        for name, value in rests[op.index].items():
-            if value:
-                filled.add((op.f, name))
-            elif is_write and value == 0:
-                zeros_of_writes.add((op.f, name))
-    # Go pads all operations or none, so a response field that some lack holds results, even if those are all 0.
-    present = {(f, name) for f, names in write_shapes for name in names}
-    for f, name in present:
-        if any(other_f == f and name not in names for other_f, names in write_shapes):
-            filled.add((f, name))
-    # A field that is 0 in every write shows that the 0 of a removal may be padding too.
-    padded = {name for _f, name in zeros_of_writes - filled}
+    filled, padded = _filled_and_padded(rests, lines)
 
     # Copy each field to each event, unless it belongs to the operation's other event or is padding.
     for place, op in enumerate(lines):
@@ -413,6 +392,35 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
             if not is_padding:
                 column_for(columns, name, len(lines))[place] = value
     return columns
+
+
+def _filled_and_padded(
+    rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]
+) -> tuple[set[tuple[str, str]], set[str]]:
+    """Return the pairs of operation name and field that hold data, and the fields that only pad some write."""
+    # The pairs of operation name and field that hold real data, because some value is not zero or empty.
+    filled = set()
+    write_shapes = set()  # the pairs of operation name and set of fields that successful writes have
+    zeros_of_writes = set()  # the pairs of operation name and field for which such a write has 0
+    for op in lines:
+        if op.type != "ok":
+            continue
+        is_write = op.f in WRITES
+        if is_write:
+            write_shapes.add((op.f, frozenset(rests[op.index])))
+        for name, value in rests[op.index].items():
+            if value:
+                filled.add((op.f, name))
+            elif is_write and value == 0:
+                zeros_of_writes.add((op.f, name))
+    # Go pads all operations or none, so a response field that some lack holds results, even if those are all 0.
+    present = {(f, name) for f, names in write_shapes for name in names}
+    for f, name in present:
+        if any(other_f == f and name not in names for other_f, names in write_shapes):
+            filled.add((f, name))
+    # A field that is 0 in every write shows that the 0 of a removal may be padding too.
+    padded = {name for _f, name in zeros_of_writes - filled}
+    return filled, padded
 
 
 def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:

@@ -1009,27 +1009,28 @@ class _Fields(FieldTable):
         It must be the only field that just the responses of reads have, and it must hold a value that was written.
         """
         reads = self.reads_without_answers()
-        others = (
-            [position for position in self.ok_positions() if self.events[position].f not in READS]
-            if reads
-            else []
-        )
-        names = [
-            name
-            for name, column in self.columns.items()
-            if not vocabulary.is_annotation(name)
-            and any(column[position] is not None for position in reads)
-            and all(column[position] in EMPTY for position in others)
-            and not self.is_known_early(column)
-        ]
-        if len(names) == 1 and any(
-            hashable(value) in self._written
-            for value in (self.columns[names[0]][p] for p in reads)
-            if value not in EMPTY
-        ):
-            self._apply_fields("result", names[0].__eq__, self._set_result)
-        elif len(names) == 1:
-            self.need_all_events()
+        if not reads:
+            return
+        others = [position for position in self.ok_positions() if self.events[position].f not in READS]
+        names = []
+        for name, column in self.columns.items():
+            if vocabulary.is_annotation(name):
+                continue
+            if all(column[position] is None for position in reads):
+                continue
+            if any(column[position] not in EMPTY for position in others):
+                continue
+            if not self.is_known_early(column):
+                names.append(name)
+        if len(names) != 1:
+            return
+
+        for position in reads:
+            value = self.columns[names[0]][position]
+            if value not in EMPTY and hashable(value) in self._written:
+                self._apply_fields("result", names[0].__eq__, self._set_result)
+                return
+        self.need_all_events()
 
     def _is_expected_version(self, name: str) -> bool:
         if leaf(name) not in {"version", "expected_version", "if_version"}:

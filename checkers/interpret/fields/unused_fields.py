@@ -345,12 +345,7 @@ class UnusedFields(FieldTable):
             is_status = is_status_name(name) and has_success_word
         else:
             is_status = is_status_name(name)
-        is_flag = (
-            set(others) <= {"0", "1"}
-            and not self._depends_only_on_f(words)
-            and len(self._words_of_committed_begins(words, success_words)) <= 1
-        )
-        if is_status or is_flag:
+        if is_status or self._may_flag_failures(words, others, success_words):
             # Some word must mean success. If the file does not show which, it is the first harmless one.
             if not has_success_word and self._some_operation_never_succeeds(words, success_words):
                 harmless = harmless[1:]
@@ -358,6 +353,16 @@ class UnusedFields(FieldTable):
         if not suspects:
             return []
         return [suspects]
+
+    def _may_flag_failures(
+        self, words: Mapping[int, str], others: Sequence[str], success_words: set[str]
+    ) -> bool:
+        """Whether the words beside those for success are 0 or 1, and may mark the operations that failed."""
+        if not set(others) <= {"0", "1"}:
+            return False
+        if self._depends_only_on_f(words):
+            return False
+        return len(self._words_of_committed_begins(words, success_words)) <= 1
 
     def _depends_only_on_f(self, words: Mapping[int, str]) -> bool:
         """Whether the field follows from the kind of operation."""
@@ -392,8 +397,9 @@ class UnusedFields(FieldTable):
             column[position] not in (None, "") and self.events[position].f in VALUE_RETURNING
             for position in ok_positions
         )
-        may_fill_reads = bool(self.reads_without_answers()) and not self._is_label_of_statements(column)
-        is_candidate = has_answers and (leaf(name) in RESULT_NAMES or may_fill_reads)
+        is_candidate = has_answers
+        if has_answers and leaf(name) not in RESULT_NAMES:
+            is_candidate = bool(self.reads_without_answers()) and not self._is_label_of_statements(column)
         if self._is_in_only_answer(name):  # the whole object, such as a document
             return [f"result={name.partition('.')[0]}", *([f"result={name}"] if is_candidate else [])]
         is_flag = all(isinstance(column[position], bool | None) for position in ok_positions)
