@@ -21,10 +21,17 @@ from splitbrain.checkers.history import READS, HistoryError, is_transaction
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import FieldMapping, word
-from splitbrain.checkers.interpret.fields.span_fields import ANSWERS, NAMES, REQUESTS, RESPONSES, name_field
+from splitbrain.checkers.interpret.fields.span_fields import (
+    ANSWERS,
+    CLIENTS,
+    NAMES,
+    REQUESTS,
+    RESPONSES,
+    name_field,
+)
 from splitbrain.checkers.interpret.order.times import Column, NoTimeError, columns_in, moments
 from splitbrain.checkers.interpret.records import OUTCOMES, Record, field_of
-from splitbrain.checkers.interpret.spans import CLIENTS, is_span
+from splitbrain.checkers.interpret.spans import is_span
 
 _IDS = ("id", "op_id", "opid", "request_id", "req_id", "call_id")
 _KINDS = ("type", "kind", "event")

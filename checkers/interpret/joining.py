@@ -21,12 +21,12 @@ from splitbrain.checkers.interpret import readers, scanning
 from splitbrain.checkers.interpret.detection import detect_format
 from splitbrain.checkers.interpret.event_lists import has_id
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
+from splitbrain.checkers.interpret.fields.span_fields import CLIENTS
 from splitbrain.checkers.interpret.files import convert_texts, history_from, read_texts, unreadable
 from splitbrain.checkers.interpret.maps import read_parsed, records_inside
 from splitbrain.checkers.interpret.order.times import holds_times
 from splitbrain.checkers.interpret.parsed_origin import attach_parser
 from splitbrain.checkers.interpret.records import Record, field_of
-from splitbrain.checkers.interpret.spans import CLIENTS
 from splitbrain.checkers.verdict.words import counted
 
 

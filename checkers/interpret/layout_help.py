@@ -32,6 +32,7 @@ from splitbrain.checkers.interpret.fields import FieldMapping, word
 from splitbrain.checkers.interpret.fields.span_fields import (
     ANSWERS,
     ARGUMENTS,
+    CLIENTS,
     ERRORS,
     NAMES,
     REQUESTS,
@@ -41,7 +42,7 @@ from splitbrain.checkers.interpret.fields.vocabulary import OPERATIONS
 from splitbrain.checkers.interpret.order.times import column_of, end_of
 from splitbrain.checkers.interpret.records import OUTCOMES, field_of
 from splitbrain.checkers.interpret.row_changes import INSERT, UPDATE
-from splitbrain.checkers.interpret.spans import CLIENTS, STATUS_FIELDS
+from splitbrain.checkers.interpret.spans import STATUS_FIELDS
 from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, usual_name
 
 _Path = tuple[str, ...]

@@ -47,6 +47,7 @@ from splitbrain.checkers.interpret.fields.field_table import LOOKUPS, RESULT_NAM
 from splitbrain.checkers.interpret.fields.span_fields import (
     ANSWERS,
     ARGUMENTS,
+    CLIENTS,
     CODES,
     ERRORS,
     NAMES,
@@ -80,7 +81,6 @@ from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import FIELDS, OUTCOMES, Record, field_of, process_of
 from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, may_have_statements
 
-CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
 #: Names of the field that states an operation's outcome.
 STATUS_FIELDS = ("status", "outcome", "success", "type")
 _STANDARD_FIELDS = FIELDS.union(
@@ -380,8 +380,6 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
                 is_padding = False
             elif type(value) is not int or value != 0:
                 is_padding = value == ""
-            elif name in CLIENTS:  # threads are counted from 0
-                is_padding = (op.f, name) not in filled
             elif group not in RESPONSES or op.f in READS:  # the 0 is no answer; a read already has its own
                 is_padding = True
             elif op.f in ACKNOWLEDGED or (op.f in REMOVALS and name in padded):

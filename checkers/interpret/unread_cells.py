@@ -10,14 +10,13 @@ have a usual value, and it has another:
     isolation    "ssi", "ssi", "ssi", "ssi"        not set apart: the field is the same everywhere
 
 A *label* sets nothing apart. That is a value which the client has everywhere else too, or which is common on operations
-of other names. Only values decide, and never the name of the field.
+of other names. Only values decide here, and never the name of the field.
 A `Call` is an invocation with its completion.
 """
 
 from __future__ import annotations
 
 import re
-import statistics
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -164,11 +163,10 @@ def _doubt_on_cells(
     succeeded = [call for call in calls if call.status == "ok"]
     for field in fields:
         cells = {id(call): _comparable(field.cell_of(call), call) for call in calls}
+        candidates = [call for call in suspects if call.status == "ok"]
         if _describes_key(succeeded, cells):
-            continue
-        apart = [
-            call for call in suspects if call.status == "ok" and _is_apart(call, succeeded, cited, cells)
-        ]
+            candidates = [call for call in candidates if call.key is None]
+        apart = [call for call in candidates if _is_apart(call, succeeded, cited, cells)]
         if not apart:
             continue
         # Quote the likeliest cause: the query of a scan, a cell that looks like a failure, or else the latest.
@@ -213,15 +211,9 @@ def _is_sentence(cell: Any) -> bool:
 
 def _describes_key(calls: Sequence[Call], cells: Mapping[int, Hashable]) -> bool:
     """Whether all operations on a key have the same cell, as with the number of its shard."""
-    cell_by_key: dict[Hashable, Hashable] = {}
-    for call in calls:
-        cell = cells[id(call)]
-        if call.key is None:
-            if cell is not None:
-                return False
-        elif cell_by_key.setdefault(hashable(call.key), cell) != cell:
-            return False
-    return len(cell_by_key) < sum(call.key is not None for call in calls)  # some key must show it twice
+    pairs = [(hashable(call.key), cells[id(call)]) for call in calls if call.key is not None]
+    keys = {key for key, _ in pairs}
+    return len(set(pairs)) == len(keys) < len(pairs)  # some key must show it twice
 
 
 def _is_apart(call: Call, calls: Sequence[Call], cited: set[int], cells: Mapping[int, Hashable]) -> bool:
@@ -248,13 +240,23 @@ def _is_apart(call: Call, calls: Sequence[Call], cited: set[int], cells: Mapping
     others = [other for other in calls if other is not call]
     if _is_label(call, [other for other in others if id(other) not in cited], cells):
         return False
-    # The usual value of all operations counts if the peers are too few to have one, or if most of them share it.
-    all_cells = [cells[id(other)] for other in others]
+    return _differs_from_usual(cell, _cells_to_compare(peer_cells, others, cells))
+
+
+def _cells_to_compare(
+    peer_cells: Sequence[Hashable], others: Sequence[Call], cells: Mapping[int, Hashable]
+) -> Sequence[Hashable]:
+    """Return the cells that show whether there is a usual value: those of the peers, if they settle it."""
     if len(peer_cells) < 2:
-        return _differs_from_usual(cell, all_cells)
-    usual = statistics.mode(all_cells)
-    is_shared = usual is not None and 2 * peer_cells.count(usual) > len(peer_cells)
-    return _differs_from_usual(cell, peer_cells) or (is_shared and _differs_from_usual(cell, all_cells))
+        return [cells[id(other)] for other in others]
+    common, count = Counter(peer_cells).most_common(1)[0]
+    if common is None:
+        return peer_cells
+    if len(peer_cells) >= _CATEGORIES_MAX and count >= _USUAL_SHARE * len(peer_cells):
+        return peer_cells
+    # Otherwise every kind of operation counts on which their most common cell occurs.
+    fs = {other.f for other in others if cells[id(other)] == common}
+    return [cells[id(other)] for other in others if other.f in fs]
 
 
 def _looks_like_failure(cell: Hashable, values: Collection[Hashable], *, trusts_digits: bool) -> bool:

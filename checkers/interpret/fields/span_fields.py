@@ -12,7 +12,8 @@ from typing import Any
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.interpret.records import field_of
 
-#: The usual field names for an operation's name, argument, cas operands, result and error, in order of precedence.
+#: The usual field names for an operation's client, name, argument, cas operands, result and error, by precedence.
+CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
 NAMES = ("f", "op", "operation", "method", "kind")
 ARGUMENTS = ("value", "val", "arg", "argument")
 OLD, NEW = ("old", "from", "expected"), ("new", "to")

@@ -42,6 +42,7 @@ from splitbrain.checkers.interpret.fields.field_table import (
     outcome_of_code,
     outcome_of_flag,
 )
+from splitbrain.checkers.interpret.fields.span_fields import CLIENTS
 from splitbrain.checkers.interpret.fields.vocabulary import (
     is_status_name,
     leaf,
@@ -122,6 +123,8 @@ class UnusedFields(FieldTable):
             mappings = list(dict.fromkeys((*result_mappings, *mappings)))
 
         if not mappings:
+            if name in CLIENTS:  # a thread beside the process
+                return on_annotation(name)
             if self._is_on_all(column, "invoke") or self._is_on_all(column, "ok"):
                 return Unread(f'the field "{name}"', remedy=self._remedy(name))
             return Unexplained(f'the field "{name}"', remedy=self._remedy(name))
@@ -399,24 +402,11 @@ class UnusedFields(FieldTable):
         )
         is_candidate = has_answers
         if has_answers and leaf(name) not in RESULT_NAMES:
-            is_candidate = bool(self.reads_without_answers()) and not self._is_label_of_statements(column)
+            is_candidate = bool(self.reads_without_answers())
         if self._is_in_only_answer(name):  # the whole object, such as a document
             return [f"result={name.partition('.')[0]}", *([f"result={name}"] if is_candidate else [])]
         is_flag = all(isinstance(column[position], bool | None) for position in ok_positions)
         return [f"result={name}"] if is_candidate and not is_flag and not self.is_known_early(column) else []
-
-    def _is_label_of_statements(self, column: Sequence[Any]) -> bool:
-        """Whether the field varies among begins, which return no data, and has no written value on any read."""
-        on_begins, on_reads, written = set(), set(), set()
-        for position in self.client_positions:
-            op = self.events[position]
-            if op.f == BEGIN:
-                on_begins.add(word(column[position]))
-            elif op.f in VALUE_RETURNING:
-                on_reads.add(word(column[position]))
-            elif op.value is not None:
-                written.add(word(op.value))
-        return len(on_begins) > 1 and on_reads.isdisjoint(written)
 
     def _is_in_only_answer(self, name: str) -> bool:
         """Whether no read has a result, but some have an object of which this field is a member."""

@@ -597,20 +597,9 @@ def test_a_flag_is_no_outcome_if_committed_transactions_began_with_both_its_valu
             verdict_of(log(first_begin=0), layout)
 
 
-def test_a_field_that_varies_among_begins_is_not_the_result_of_reads(layout):
-    def log(second_begin):
-        records = [*txn(select(1, None), op("put", 1, 10)), *txn(select(2, None), end="rollback", process=1)]
-        cells = (1, 2, 3, 4, second_begin, 6, 7)
-        return [record | {"x": cell} for record, cell in zip(records, cells, strict=True)]
-
-    assert verdict_of(log(second_begin=5), layout, initial={}).valid == "valid"
-    if layout != "events":
-        with pytest.raises(HistoryError, match="result=x"):
-            verdict_of(log(second_begin=1), layout, initial={})
-
-
-def test_a_field_with_ids_of_transactions_and_written_values_may_be_the_result_of_reads(layout):
-    log = [*txn(op("put", 1, 10), end="rollback"), *txn(op("select", 1, x=10), process=1)]
+@pytest.mark.parametrize("written", [10, 11], ids=["a written value", "a value that nobody wrote"])
+def test_a_field_with_ids_of_transactions_may_be_the_result_of_reads(layout, written):
+    log = [*txn(op("put", 1, written), end="rollback"), *txn(op("select", 1, x=10), process=1)]
     log[0]["x"], log[3]["x"] = 101, 102
     if layout == "events":  # there the invocations have the field too
         layout = "records"
@@ -630,3 +619,54 @@ def test_the_thread_0_is_a_label_like_any_other(layout):
     log = [*(op("write", "k", value) for value in range(1, 9)), op("read", "k", result=7)]
     log = [record | {"thread": thread} for record, thread in zip(log, threads, strict=True)]
     assert verdict_of(log, layout).valid == "invalid"
+
+
+@pytest.mark.parametrize("name", ["thread", "worker"])
+@pytest.mark.parametrize(("seen", "verdict"), [(1, "valid"), (None, "invalid")])
+def test_two_threads_are_no_flag_of_success(layout, name, seen, verdict):
+    log = [op("read", "j"), op("write", "k", 1), op("read", "j"), op("read", "k", result=seen)]
+    log = [record | {name: number} for record, number in zip(log, (0, 1, 1, 0), strict=True)]
+    assert verdict_of(log, layout, "kv").valid == verdict
+
+
+def test_a_value_is_not_usual_if_it_is_one_of_several_on_other_operations(layout):
+    def log(of_writes):
+        records = [op("write", "k", value) for value in (1, 2, 3)]
+        records += [op("read", "k", result=value) for value in (3, 3, 1)]
+        return [record | {"x": cell} for record, cell in zip(records, of_writes + "aab", strict=True)]
+
+    assert verdict_of(log("cda"), layout).valid == "invalid"
+    with pytest.raises(HistoryError, match='the field "x"'):  # reads have values of their own
+        verdict_of(log("ccc"), layout)
+
+
+def test_many_operations_have_a_usual_value_whatever_the_others_have(layout):
+    log = [record | {"x": "quorum"} for record in stale_read_among_many()]
+    for write in log[:21:3]:
+        write["x"] = "all"
+    log[-1]["x"] = "one"
+    with pytest.raises(HistoryError, match='the field "x"'):
+        verdict_of(log, layout)
+
+
+def test_a_label_of_keys_excuses_nothing_although_begins_and_commits_have_one_too(layout):
+    log = [record for _ in range(10) for record in txn(select(1, None))]
+    log += txn(op("put", 2, 20), select(2, 21))
+    log = [record | {"x": "abc"[record.get("key", 0)]} for record in log]
+    assert verdict_of(log, layout, initial={}).valid == "invalid"
+
+
+def test_a_thread_is_a_label_even_if_one_operation_has_another(layout):
+    log = [record | {"thread": 3} for record in stale_read_among_many()]
+    log[-1]["thread"] = 2
+    assert verdict_of(log, layout).valid == "invalid"
+
+
+def test_a_worker_beside_the_process_may_be_the_key(layout):
+    log = [
+        op("write", value=1, worker="a"),
+        op("write", value=2, worker="b"),
+        op("read", result=1, worker="a"),
+    ]
+    with pytest.raises(HistoryError, match="key=worker"):
+        verdict_of(log, layout)
