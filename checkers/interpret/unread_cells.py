@@ -161,23 +161,30 @@ def _doubt_on_cells(
 ) -> Assumption | None:
     """`cited` has the statements of the cited transactions, which may share a cell that is no label."""
     succeeded = [call for call in calls if call.status == "ok"]
+    succeeded_suspects = [call for call in suspects if call.status == "ok"]
     for field in fields:
         cells = {id(call): _comparable(field.cell_of(call), call) for call in calls}
-        candidates = [call for call in suspects if call.status == "ok"]
-        if _describes_key(succeeded, cells):
-            candidates = [call for call in candidates if call.key is None]
-        apart = [call for call in candidates if _is_apart(call, succeeded, cited, cells)]
-        if not apart:
-            continue
-        # Quote the likeliest cause: the query of a scan, a cell that looks like a failure, or else the latest.
-        scans = [call for call in apart if call.f == SCAN]
-        failures = [call for call in apart if suggests_failure(word(field.cell_of(call)))]
-        call = (scans or failures or apart)[-1]
-        cell = field.cell_of(call)
-        place = history.where(call.complete.index, call.complete.type).removeprefix(f"{history.source}: ")
-        subject = f'the field "{field.name}" ({show(hashable(cell), 60)} in the {call.f} on {place})'
-        return Assumption(subject, INVALID, remedy=". ".join(_remedies(field, cell)), field=field.name)
+        describes_key = _describes_key(succeeded, cells)
+        apart = []
+        for call in succeeded_suspects:
+            if describes_key and call.key is not None:
+                continue
+            if _is_apart(call, succeeded, cited, cells):
+                apart.append(call)
+        if apart:
+            return _doubt_on_field(history, field, apart)
     return None
+
+
+def _doubt_on_field(history: History, field: UnreadField, apart: Sequence[Call]) -> Assumption:
+    """Quote the likeliest cause: the query of a scan, a cell that looks like a failure, or else the latest."""
+    scans = [call for call in apart if call.f == SCAN]
+    failures = [call for call in apart if suggests_failure(word(field.cell_of(call)))]
+    call = (scans or failures or apart)[-1]
+    cell = field.cell_of(call)
+    place = history.where(call.complete.index, call.complete.type).removeprefix(f"{history.source}: ")
+    subject = f'the field "{field.name}" ({show(hashable(cell), 60)} in the {call.f} on {place})'
+    return Assumption(subject, INVALID, remedy=". ".join(_remedies(field, cell)), field=field.name)
 
 
 def _remedies(field: UnreadField, cell: Any) -> Iterator[str]:

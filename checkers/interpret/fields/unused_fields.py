@@ -89,10 +89,7 @@ class UnusedFields(FieldTable):
         if vocabulary.is_annotation(name):
             return on_annotation(name)
         if self._is_constant(name):
-            remedy = f"give {field_options([f'ignore={name}'])}"
-            if all(op.key is None for op in self.events):  # a history of one object has a constant key
-                remedy += f", or {field_options([f'key={name}'])} if it is the key"
-            return Assumption(f'the field "{name}"', remedy=remedy)
+            return self._on_constant(name)
 
         # Collect the mappings for every role that the field may have.
         example_position, outcome_mappings = self._as_outcome(name, ok_positions)
@@ -105,9 +102,8 @@ class UnusedFields(FieldTable):
             *self._as_version(name),
         ]
         overturns: tuple[str, ...] = EITHER
-        if self._is_in_only_answer(
-            name
-        ):  # without the results, the check may also have found nothing to decide
+        is_in_only_answer = self._is_in_only_answer(name)
+        if is_in_only_answer:  # without the results, the check may also have found nothing to decide
             overturns = (*EITHER, "unknown")
         if self._could_be_key(name):
             if vocabulary.is_key_name(name) or vocabulary.is_scope_name(name):
@@ -123,15 +119,11 @@ class UnusedFields(FieldTable):
             mappings = list(dict.fromkeys((*result_mappings, *mappings)))
 
         if not mappings:
-            if name in CLIENTS:  # a thread beside the process
-                return on_annotation(name)
-            if self._is_on_all(column, "invoke") or self._is_on_all(column, "ok"):
-                return Unread(f'the field "{name}"', remedy=self._remedy(name))
-            return Unexplained(f'the field "{name}"', remedy=self._remedy(name))
+            return self._without_role(name)
         if example_position is None:
             example_position = next(at for at in self.client_positions if column[at] is not None)
         remedy = field_options([f"ignore={name}"])
-        if self._is_in_only_answer(name) or (f"result={name}" in mappings and self._is_only_answer(name)):
+        if is_in_only_answer or (f"result={name}" in mappings and self._is_only_answer(name)):
             remedy = "record the result of each read in the field result"
         return Assumption(
             self.subject(name, example_position),
@@ -140,6 +132,22 @@ class UnusedFields(FieldTable):
             remedy,
             is_about_results=self._repeats_results(name),
         )
+
+    def _on_constant(self, name: str) -> Assumption:
+        """Return the assumption on a field that is the same on every line."""
+        remedy = f"give {field_options([f'ignore={name}'])}"
+        if all(op.key is None for op in self.events):  # a history of one object has a constant key
+            remedy += f", or {field_options([f'key={name}'])} if it is the key"
+        return Assumption(f'the field "{name}"', remedy=remedy)
+
+    def _without_role(self, name: str) -> Assumption:
+        """Return the assumption on a field that no mapping fits."""
+        if name in CLIENTS:  # a thread beside the process
+            return on_annotation(name)
+        column = self.columns[name]
+        if self._is_on_all(column, "invoke") or self._is_on_all(column, "ok"):
+            return Unread(f'the field "{name}"', remedy=self._remedy(name))
+        return Unexplained(f'the field "{name}"', remedy=self._remedy(name))
 
     def _remedy(self, name: str) -> str:
         """Return the advice on a field that fits no role. It warns of one inside an object that only lookups have."""

@@ -597,7 +597,7 @@ def test_a_flag_is_no_outcome_if_committed_transactions_began_with_both_its_valu
             verdict_of(log(first_begin=0), layout)
 
 
-@pytest.mark.parametrize("written", [10, 11], ids=["a written value", "a value that nobody wrote"])
+@pytest.mark.parametrize("written", [10, 11], ids=["a written value", "a value that no client wrote"])
 def test_a_field_with_ids_of_transactions_may_be_the_result_of_reads(layout, written):
     log = [*txn(op("put", 1, written), end="rollback"), *txn(op("select", 1, x=10), process=1)]
     log[0]["x"], log[3]["x"] = 101, 102
