@@ -670,3 +670,10 @@ def test_a_worker_beside_the_process_may_be_the_key(layout):
     ]
     with pytest.raises(HistoryError, match="key=worker"):
         verdict_of(log, layout)
+
+
+def test_a_cell_that_other_reads_lack_is_asked_about_although_most_writes_have_one(layout):
+    log = [op("write", "k", 1), *(op("write", "k", value, x="sync") for value in range(2, 7))]
+    log += [op("read", "k", result=6), op("read", "k", result=6), op("read", "k", result=1, x="cached")]
+    with pytest.raises(HistoryError, match=re.escape('the field "x" ("cached"')):
+        verdict_of(log, layout)
