@@ -31,13 +31,13 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as directory:
             plan = plans.draw(Config(), seed)
             cpu_s, wall_s = time.process_time(), time.perf_counter()
-            result = execute(plan, Path(directory), QuietProgress()).result
+            result = execute(plan, Path(directory), QuietProgress()).results
             rows.append(
                 {
                     "seed": seed,
-                    "valid": result["valid"],
-                    "ops": result["ops"],
-                    "sim_s": result["sim_seconds"],
+                    "valid": result.valid,
+                    "ops": result.ops,
+                    "sim_s": result.sim_seconds,
                     "cpu_s": round(time.process_time() - cpu_s, 2),
                     "wall_s": round(time.perf_counter() - wall_s, 2),
                 }

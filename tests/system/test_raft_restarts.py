@@ -13,6 +13,7 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.real.http import Connection, HttpTransport
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.systems import by_name
@@ -147,9 +148,10 @@ def run_with_kills(cluster, faults, folder):
     )
     plan = msgspec.structs.replace(plans.draw(config), faults=kills)
     recorder = Recorder(folder / "history.jsonl", model="etcd-register", now_ns=cluster.now_ns)
-    record = run(plan, cluster, SYSTEM, recorder, Quiet())
+    components = resolve(plan.config)
+    record = run(plan, cluster, components, recorder, Quiet())
     recorder.close()
-    checks = judge.judge(recorder.ops, plan.config, recorder, record)
+    checks = judge.check_run(recorder.ops, components, recorder, record)
     assert [(check.name, check.valid) for check in checks if check.valid != "valid"] == [], checks
     assert sum(fault.started_ns is not None for fault in record.faults) == len(faults)
     # A busy machine does not come to all that is asked for, but to something after each kill.
