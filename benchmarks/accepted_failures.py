@@ -15,7 +15,7 @@ from pathlib import Path
 
 from nightly_real import splitbrain
 
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 
 SEARCHES_MAX = 3  # nights to find a bug; after that, the next one is drawn
 

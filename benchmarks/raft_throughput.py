@@ -44,7 +44,7 @@ from raft_cluster import Cluster, HttpClient, cpu_s, free_ports, running
 from splitbrain.raft.__main__ import loop_factory
 from splitbrain.raft.core import Core, Options
 from splitbrain.raft.node import Node
-from splitbrain.raft.testing import storm
+from tests.support.raft_storm import storm
 
 VALUE = "x" * 64
 CLIENTS = (1, 16, 64)

@@ -23,7 +23,7 @@ from typing import Any
 
 from splitbrain.raft import logs, security
 from splitbrain.raft.api import BadSnapshot
-from splitbrain.raft.bugs import assemble
+from splitbrain.raft.bugs.catalogue import assemble
 from splitbrain.raft.core import Entry, Message
 from splitbrain.raft.digests import Digests
 from splitbrain.raft.disk import FileDisk, unusable

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.core import Options
 from splitbrain.raft.node import DEFAULTS
 

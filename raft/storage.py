@@ -8,31 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from splitbrain.raft.core.records import (
-    Record,
-    Saved,
-    SaveEntries,
-    SaveHardState,
-    SaveSnapshot,
-    TruncateFrom,
-    replay,
-)
-
-__all__ = [
-    "MemoryStorage",
-    "Record",
-    "SaveEntries",
-    "SaveHardState",
-    "SaveSnapshot",
-    "Saved",
-    "TruncateFrom",
-    "replay",
-]
+from splitbrain.raft.core.records import Record, Saved, replay
 
 
 class MemoryStorage:
     """A disk in memory whose syncs finish at once; the reference for every other storage.
 
+    >>> from splitbrain.raft.core import SaveHardState
     >>> disk = MemoryStorage()
     >>> disk.write([SaveHardState(1, "a")])
     >>> disk.crash()  # not synced, so lost

@@ -23,7 +23,7 @@ def by_name(name: str) -> Driver:
     """Return the driver for a known name, for FILE.py:CLASS or for maelstrom:COMMAND, or raise `ConfigError`."""
     # Drivers are imported on demand: the clients' process does not need the reference system.
     if name == RAFT:
-        from splitbrain.harness.systems.raft import RaftDriver  # noqa: PLC0415
+        from splitbrain.harness.systems.raft.driver import RaftDriver  # noqa: PLC0415
 
         return RaftDriver()
     if name.startswith(MAELSTROM):

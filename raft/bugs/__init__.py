@@ -14,8 +14,3 @@ Theory of operation
 
 `raft.bugs.bug` defines the codes in `Bug.breaks` and `Bug.needs`, such as "LW" (lost write) and "P" (partition).
 """
-
-from splitbrain.raft.bugs.bug import Bug
-from splitbrain.raft.bugs.catalogue import BUGS, assemble
-
-__all__ = ["BUGS", "Bug", "assemble"]

@@ -1,62 +1,32 @@
 """The Raft protocol without I/O. `raft.core.core` explains the design, and maps the paper's sections to modules."""
 
-from splitbrain.raft.core.base import ProtocolViolation
-from splitbrain.raft.core.core import Core
-from splitbrain.raft.core.messages import (
-    AppendEntries,
-    AppendReply,
-    InstallSnapshot,
-    Message,
-    ReadIndex,
-    ReadIndexReply,
-    RequestVote,
-    SnapshotReply,
-    TimeoutNow,
-    VoteReply,
-)
-from splitbrain.raft.core.options import Options
-from splitbrain.raft.core.ready import Ready
-from splitbrain.raft.core.records import (
-    Record,
-    Saved,
-    SaveEntries,
-    SaveHardState,
-    SaveSnapshot,
-    TruncateFrom,
-    replay,
-)
-from splitbrain.raft.core.roles import Candidate, Follower, Leader, PreCandidate
-from splitbrain.raft.core.types import Config, Entry, EntryKind, HardState, Snapshot
-
-__all__ = [
-    "AppendEntries",
-    "AppendReply",
-    "Candidate",
-    "Config",
-    "Core",
-    "Entry",
-    "EntryKind",
-    "Follower",
-    "HardState",
-    "InstallSnapshot",
-    "Leader",
-    "Message",
-    "Options",
-    "PreCandidate",
-    "ProtocolViolation",
-    "ReadIndex",
-    "ReadIndexReply",
-    "Ready",
-    "Record",
-    "RequestVote",
-    "SaveEntries",
-    "SaveHardState",
-    "SaveSnapshot",
-    "Saved",
-    "Snapshot",
-    "SnapshotReply",
-    "TimeoutNow",
-    "TruncateFrom",
-    "VoteReply",
-    "replay",
-]
+from splitbrain.raft.core.base import ProtocolViolation as ProtocolViolation
+from splitbrain.raft.core.core import Core as Core
+from splitbrain.raft.core.messages import AppendEntries as AppendEntries
+from splitbrain.raft.core.messages import AppendReply as AppendReply
+from splitbrain.raft.core.messages import InstallSnapshot as InstallSnapshot
+from splitbrain.raft.core.messages import Message as Message
+from splitbrain.raft.core.messages import ReadIndex as ReadIndex
+from splitbrain.raft.core.messages import ReadIndexReply as ReadIndexReply
+from splitbrain.raft.core.messages import RequestVote as RequestVote
+from splitbrain.raft.core.messages import SnapshotReply as SnapshotReply
+from splitbrain.raft.core.messages import TimeoutNow as TimeoutNow
+from splitbrain.raft.core.messages import VoteReply as VoteReply
+from splitbrain.raft.core.options import Options as Options
+from splitbrain.raft.core.ready import Ready as Ready
+from splitbrain.raft.core.records import Record as Record
+from splitbrain.raft.core.records import Saved as Saved
+from splitbrain.raft.core.records import SaveEntries as SaveEntries
+from splitbrain.raft.core.records import SaveHardState as SaveHardState
+from splitbrain.raft.core.records import SaveSnapshot as SaveSnapshot
+from splitbrain.raft.core.records import TruncateFrom as TruncateFrom
+from splitbrain.raft.core.records import replay as replay
+from splitbrain.raft.core.roles import Candidate as Candidate
+from splitbrain.raft.core.roles import Follower as Follower
+from splitbrain.raft.core.roles import Leader as Leader
+from splitbrain.raft.core.roles import PreCandidate as PreCandidate
+from splitbrain.raft.core.types import Config as Config
+from splitbrain.raft.core.types import Entry as Entry
+from splitbrain.raft.core.types import EntryKind as EntryKind
+from splitbrain.raft.core.types import HardState as HardState
+from splitbrain.raft.core.types import Snapshot as Snapshot

@@ -1,12 +1,8 @@
 """A model checker for the core, which tries every order of events in a small cluster; see `raft.explore.search`.
 
->>> from splitbrain.raft.explore import Bounds, explore
+>>> from splitbrain.raft.explore.bounds import Bounds
+>>> from splitbrain.raft.explore.search import explore
 >>> report = explore(Bounds(nodes=2, term_max=1, writes=1, crashes=0))
 >>> report.complete, report.violation
 (True, None)
 """
-
-from splitbrain.raft.explore.bounds import BUG_BOUNDS, DEFAULT, Bounds
-from splitbrain.raft.explore.search import Report, explore
-
-__all__ = ["BUG_BOUNDS", "DEFAULT", "Bounds", "Report", "explore"]

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import NoReturn
 
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.explore.bounds import BUG_BOUNDS, DEFAULT, Bounds
 from splitbrain.raft.explore.search import Report, explore
 

@@ -29,7 +29,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, permutations
 from typing import Any, NamedTuple, TypeAlias
 
-from splitbrain.raft.bugs import assemble
+from splitbrain.raft.bugs.catalogue import assemble
 from splitbrain.raft.core import Entry, Options
 from splitbrain.raft.explore.bounds import Bounds
 from splitbrain.raft.explore.clocks import FAST_TICKS, OPTIONS, ClockedAutomaton

@@ -13,7 +13,7 @@ from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real.host import cgroups, scopes
 from splitbrain.harness.clusters.real.host.cgroups import Groups, Limits
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft import RaftDriver
+from splitbrain.harness.systems.raft.driver import RaftDriver
 
 pytestmark = [pytest.mark.system, pytest.mark.exclusive]
 

@@ -21,7 +21,7 @@ from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL, networks_and_volumes
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft import RaftDriver
+from splitbrain.harness.systems.raft.driver import RaftDriver
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.target import (
     BYTES_LOST,

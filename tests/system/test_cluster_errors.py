@@ -19,7 +19,7 @@ from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.errors import SetupError, SplitbrainError
-from splitbrain.harness.systems.raft import RaftDriver
+from splitbrain.harness.systems.raft.driver import RaftDriver
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.target import LinkRule, Ruleset

@@ -35,7 +35,7 @@ from splitbrain.harness.systems.raft.watch import InvariantWatch
 from splitbrain.harness.systems.raft.whole import WholeServer
 from splitbrain.harness.systems.transport import HasKeyPrefix, Lost, NotSent, Transport
 from splitbrain.raft import api
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 
 UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no log entry
 # The commands that read or write keys. Their responses carry the store's current revision. A watch is not among them

@@ -14,10 +14,9 @@ from splitbrain.harness.sim.messages.disk import intact_prefix
 from splitbrain.harness.sim.messages.host import SimHost
 from splitbrain.harness.systems.raft.watch import InvariantWatch, watched
 from splitbrain.nemesis.target import Members
-from splitbrain.raft.bugs import assemble
-from splitbrain.raft.core import EntryKind, Options, Record, Saved, SaveEntries, SaveSnapshot
+from splitbrain.raft.bugs.catalogue import assemble
+from splitbrain.raft.core import EntryKind, Options, Record, Saved, SaveEntries, SaveSnapshot, replay
 from splitbrain.raft.node import Node
-from splitbrain.raft.storage import replay
 
 # A simulated minute has some thousands of entries; with these sizes it takes snapshots, and sends some in chunks.
 SIM_OPTIONS = Options(

@@ -18,7 +18,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.subjects.single_run import run as start
 from splitbrain.harness.systems import adapters, by_name
 from splitbrain.harness.workloads import WORKLOADS
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import _TRANSLATORS, command_of

@@ -2,11 +2,11 @@
 
 import pytest
 
-from splitbrain.raft.bugs import BUGS, assemble
+from splitbrain.raft.bugs.catalogue import BUGS, assemble
 from splitbrain.raft.core import Core
 from splitbrain.raft.kv import KeyValue
 from splitbrain.raft.node import Node
-from splitbrain.raft.testing import storm
+from tests.support.raft_storm import storm
 from tests.tiers import cases
 
 QUICK = (  # bugs that a few short storms show

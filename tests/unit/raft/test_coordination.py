@@ -2,9 +2,9 @@
 
 import pytest
 
-from splitbrain.raft.bugs import assemble
+from splitbrain.raft.bugs.catalogue import assemble
 from splitbrain.raft.node import Node
-from splitbrain.raft.testing.coordination import coordinate
+from tests.support.raft_coordination import coordinate
 from tests.tiers import cases
 
 

@@ -22,8 +22,8 @@ from splitbrain.raft.api import (
 from splitbrain.raft.core import Options, VoteReply
 from splitbrain.raft.kv import KeyValue, encode_command
 from splitbrain.raft.settings import options_of
-from splitbrain.raft.testing import World
 from tests.support.raft_in_memory import MemoryTransport
+from tests.support.raft_world import World
 
 DEFAULTS = Options()
 MIB = 1 << 20

@@ -5,12 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.core import AppendEntries, Core
-from splitbrain.raft.explore import BUG_BOUNDS, DEFAULT, Bounds, explore
 from splitbrain.raft.explore.__main__ import main
-from splitbrain.raft.explore.bounds import LEASE, LEASE_RENEWAL
-from splitbrain.raft.explore.search import Search
+from splitbrain.raft.explore.bounds import BUG_BOUNDS, DEFAULT, LEASE, LEASE_RENEWAL, Bounds
+from splitbrain.raft.explore.search import Search, explore
 from splitbrain.raft.explore.symmetry import Renaming
 
 

@@ -22,11 +22,11 @@ from splitbrain.raft.api import (
     Txn,
     Watch,
 )
-from splitbrain.raft.bugs import assemble
+from splitbrain.raft.bugs.catalogue import assemble
 from splitbrain.raft.core import Options
 from splitbrain.raft.kv import KeyValue, encode_clock, encode_command
 from splitbrain.raft.node import Node
-from splitbrain.raft.testing import World
+from tests.support.raft_world import World
 
 MS = 1000
 

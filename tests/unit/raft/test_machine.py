@@ -15,7 +15,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.core import Core, EntryKind, SaveEntries
 from splitbrain.raft.invariants import InvariantViolated
 from tests.support.raft_cores import Cores

@@ -21,7 +21,7 @@ from splitbrain.raft.core import (
 )
 from splitbrain.raft.invariants import Invariants
 from splitbrain.raft.node import Node
-from splitbrain.raft.testing import World
+from tests.support.raft_world import World
 
 PLAIN = Options(pre_vote=False, check_quorum=False)
 

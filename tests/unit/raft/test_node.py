@@ -6,7 +6,7 @@ from splitbrain.raft.api import Cas, Delete, Done, Get, NotLeader, Put, Refused,
 from splitbrain.raft.core import Options
 from splitbrain.raft.node import Node
 from splitbrain.raft.storage import MemoryStorage
-from splitbrain.raft.testing import World
+from tests.support.raft_world import World
 
 
 def cluster(size=3, seed=1, **options):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.raft.testing.script import ScriptError, play
+from tests.support.raft_script import ScriptError, play
 
 SCENARIOS = sorted((Path(__file__).parents[2] / "scenarios").glob("*.txt"))
 

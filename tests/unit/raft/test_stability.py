@@ -13,7 +13,7 @@ from splitbrain.raft.core import (
     TimeoutNow,
     VoteReply,
 )
-from splitbrain.raft.testing import World
+from tests.support.raft_world import World
 
 
 def core_of(*terms, term=None, names=("a", "b", "c"), **options):

@@ -18,7 +18,7 @@ from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import Prepared
-from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.node import Node
 
 RUN_S = 600

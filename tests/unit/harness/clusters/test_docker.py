@@ -27,7 +27,7 @@ from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.host import balancer, bundle, measurement_cache
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems.raft import RaftDriver
+from splitbrain.harness.systems.raft.driver import RaftDriver
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
 

@@ -9,8 +9,8 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan import draw
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.systems.base import ClientOptions
-from splitbrain.harness.systems.raft import RaftClient
 from splitbrain.harness.systems.raft.contracts import CONTRACTS
+from splitbrain.harness.systems.raft.driver import RaftClient
 from splitbrain.raft import api
 from splitbrain.raft.node import Node
 

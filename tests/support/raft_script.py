@@ -34,7 +34,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from splitbrain.raft.bugs import assemble
+from splitbrain.raft.bugs.catalogue import assemble
 from splitbrain.raft.core import (
     AppendEntries,
     AppendReply,

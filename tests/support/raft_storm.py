@@ -1,4 +1,4 @@
-"""A randomized test of a Raft cluster, called a *storm*, on the small simulator `raft.testing.world`.
+"""A randomized test of a Raft cluster, called a *storm*, on the small simulator `raft_world.py`.
 
 `Disturber` injects random faults, while `Owner` clients check their own responses and `Invariants` checks the nodes'
 internal state. `storm` sets all three up, and returns the violations.
@@ -26,7 +26,7 @@ from splitbrain.raft.api import (
 from splitbrain.raft.core import Options
 from splitbrain.raft.invariants import Invariants, InvariantViolated
 from splitbrain.raft.node import DEFAULTS, Node
-from splitbrain.raft.testing.world import World, _Call
+from tests.support.raft_world import World, _Call
 
 
 class Owner:

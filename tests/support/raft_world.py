@@ -1,6 +1,6 @@
 """A small discrete-event simulator of one cluster: virtual time, a faulty network, and disks that lose unsynced data.
 
-The tests, golden scenarios and examples of this package run on it. All events are in one heap, and all randomness comes
+The tests of the Raft store run on it. All events are in one heap, and all randomness comes
 from one seed.
 
 >>> from splitbrain.raft.api import Get, Put

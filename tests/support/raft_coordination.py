@@ -1,6 +1,6 @@
 """A randomized test of locks, watches and sessions: clients run under random faults, and check what they see.
 
-The cluster runs on the simulator `raft.testing.world`, and `Disturber` injects the faults. The commands are those of
+The cluster runs on the simulator `raft_world.py`, and `Disturber` injects the faults. The commands are those of
 `raft.api`. As in etcd, a lock is a key that is attached to a lease, and is deleted when the lease ends.
 
 Theory of operation
@@ -48,8 +48,8 @@ from splitbrain.raft.api import (
 )
 from splitbrain.raft.core import Options
 from splitbrain.raft.node import DEFAULTS, Node
-from splitbrain.raft.testing.storm import Disturber
-from splitbrain.raft.testing.world import World
+from tests.support.raft_storm import Disturber
+from tests.support.raft_world import World
 
 _ATTEMPT_US = 400_000  # the timeout of one attempt
 _PAUSE_US = 20_000
