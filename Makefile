@@ -73,7 +73,7 @@ test-corpus: $(VENV)/.dev  ## other projects' histories, which are not in this r
 	$(if $(CORPUS),,$(error give the folder of the histories: make test-corpus CORPUS=DIR))
 	$(PYTEST) -m corpus --corpus="$(CORPUS)" tests/unit/checkers $(ARGS)
 
-compare: $(VENV)/.dev   ## this checkout against the last releases, on drawn histories and runs
+compare: $(VENV)/.dev   ## this checkout against the truth and the last release, on drawn histories and runs
 	$(BIN)/python -m tests.support.comparison $(ARGS)
 
 cover: $(VENV)/.dev     ## the protocol core's own tests reach every branch of it

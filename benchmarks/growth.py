@@ -26,8 +26,9 @@ import stores
 from file_to_verdict import SPLITBRAIN, by_exit_code, run
 from stores import Collection, Container, Counter, Lock, Log, Register, Transactions
 
-from splitbrain.checkers import MODELS, encode_op
+from splitbrain.checkers import encode_op
 from splitbrain.checkers.judge.catalogue import CHECKERS
+from splitbrain.checkers.models import MODELS
 
 ROUNDS = 5
 READS_AND_WRITES = partial(Register, fs=("read", "write"))

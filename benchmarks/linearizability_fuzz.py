@@ -31,7 +31,7 @@ from unittest import mock
 import msgspec
 
 from splitbrain import checkers
-from splitbrain.checkers import Budget, History, Inconsistent, Op, encode_op, model_by_name, parse_history
+from splitbrain.checkers import Budget, History, Op, encode_op, model_by_name, parse_history
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
@@ -40,7 +40,8 @@ from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
 from splitbrain.checkers.linear.problem import Meter, compile_exact, compile_problem
-from splitbrain.checkers.models import misfit
+from splitbrain.checkers.models.effects import Inconsistent
+from splitbrain.checkers.models.protocol import misfit
 from splitbrain.checkers.models.revision_store import Execution
 from splitbrain.checkers.models.store_origin import ABSENT_IS_NULL, START_REVISION, Origin, Range
 

@@ -29,7 +29,8 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[1]))  # for tests.support
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.transactions.check import check_models
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.checkers.transactions.list_append import Lists

@@ -85,7 +85,7 @@ def measure(args: argparse.Namespace, options: list[str], seed: int) -> dict[str
         figures["identical"] = bool(replay["identical"])
         figures.setdefault("speed", round(replay["sim_seconds"] / replay["cpu_s"], 2))
     if args.mode == "shrink":
-        shrunk = splitbrain(folder, "shrink", run["run_dir"], "--budget-s", args.budget)
+        shrunk = splitbrain(folder, "shrink", run["run_dir"], "--budget", args.budget)
         figures["shrunk"] = {name: shrunk[name] for name in ("operations", "faults", "seconds", "run_dir")}
         figures["identical_replays"] = sum(
             bool(replay_elsewhere(folder, shrunk["run_dir"])["identical"]) for _ in range(REPLAYS)

@@ -1,4 +1,4 @@
-"""Hypothesis strategies for plans, faults and histories; needs the extra `hypothesis`."""
+"""Hypothesis strategies for plans, faults and histories."""
 
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.testing.strategies import (

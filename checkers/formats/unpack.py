@@ -1,8 +1,8 @@
-"""Decompresses and decodes files into UTF-8, within limits on their size.
+"""Reads files, compressed or not, within limits on their size.
 
 Rules of this module
-    1. gzip, zstd, bzip2 and xz are recognized by their magic bytes, whatever the file's name.
-    2. UTF-16 and UTF-32 are recognized by a byte-order mark, and UTF-16 also by the zeros between ASCII letters.
+    1. A file may be compressed (`compression`).
+    2. Text is UTF-8, with or without a byte-order mark.
     3. Input that exceeds a limit is rejected before it is held in memory: `TEXT_BYTES_MAX` for the whole text, and
        `LINE_BYTES_MAX` for a line. A text that is one array or vector may be one long line. Compressed data may expand
        `EXPANSION_MAX` times, and a long text is measured in a first pass that keeps none of it.
@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
+from splitbrain.checkers.formats.compression import HEAD_BYTES, compression_of, damage_errors
 from splitbrain.checkers.history import HistoryError
 
 if TYPE_CHECKING:
@@ -38,14 +39,6 @@ _ONE_PASS_BYTES = 128 << 20  # a longer compressed text is measured before it is
 _CHUNK_BYTES = 1 << 20
 _BUFFER_BYTES = 1 << 16
 _HEAD_BYTES = 4096
-
-_BYTE_ORDER_MARKS: tuple[tuple[bytes, str], ...] = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
 
 
 class Text(NamedTuple):
@@ -120,36 +113,6 @@ def size_text(size: int) -> str:
     return next(f"{size >> shift} {unit}" for shift, unit in units if not size % (1 << shift))
 
 
-def _opener(reader: str, *modules: str) -> Callable[[IO[bytes]], Any]:
-    """Return a decompressor that uses the first available module. It imports that lazily, since imports are slow."""
-
-    def open_(file: IO[bytes]) -> Any:
-        for name in modules:
-            try:
-                return getattr(importlib.import_module(name), reader)(file)
-            except ImportError:
-                continue
-        raise ImportError
-
-    return open_
-
-
-def _gzip(file: IO[bytes]) -> Any:
-    return importlib.import_module("gzip").GzipFile(fileobj=file)
-
-
-#: The name and the decompressor of each format, by its magic bytes.
-_COMPRESSIONS: dict[bytes, tuple[str, Callable[[IO[bytes]], Any]]] = {
-    b"\x1f\x8b": ("gzip", _gzip),
-    b"\x28\xb5\x2f\xfd": ("zstd", _opener("ZstdFile", "compression.zstd", "backports.zstd")),
-    b"BZh": ("bzip2", _opener("BZ2File", "bz2")),
-    b"\xfd7zXZ\0": ("xz", _opener("LZMAFile", "lzma")),
-}
-#: The names of the exceptions that the decompressors raise for damaged data, besides OSError and ValueError. They are
-#: matched by name because the modules are imported lazily. "error" is `zlib.error`.
-_DAMAGED = frozenset({"ZstdError", "LZMAError", "error", "BadZipFile", "EOFError", "NotImplementedError"})
-
-
 def stored(path: Path) -> Path:
     """Return the path, or that of its compressed form if only that exists."""
     packed = path.with_name(path.name + PACKED) if path.name else path
@@ -162,23 +125,17 @@ def open_lines(path: Path) -> Iterator[IO[bytes]]:
 
     Raises:
         OSError: it cannot be read, or is damaged.
-        HistoryError: it is compressed with zstd, which this Python cannot read, or expands beyond a limit.
+        HistoryError: it expands beyond a limit.
     """
     with stored(path).open("rb") as file:
-        compression = _compression_of(file.peek(8)[:8])
+        compression = compression_of(file.peek(HEAD_BYTES))
         if compression is None:
             yield file
             return
         try:
-            lines = io.BufferedReader(_DecompressedStream(compression[1], file, str(path)), _BUFFER_BYTES)
-        except ImportError:
-            raise _without_zstd(str(path)) from None
-        try:
-            yield lines
-        except Exception as error:
-            if type(error).__name__ in _DAMAGED:
-                raise OSError(errno.EIO, f"damaged {compression[0]}: {error}") from None
-            raise
+            yield io.BufferedReader(_DecompressedStream(compression.open, file, str(path)), _BUFFER_BYTES)
+        except damage_errors() as error:
+            raise OSError(errno.EIO, f"damaged {compression.name}: {error}") from None
 
 
 def read_text(path: Place, source: str) -> Text:
@@ -203,18 +160,18 @@ def read_text(path: Place, source: str) -> Text:
         # A small file cannot exceed a limit unless it is compressed.
         if 0 < size <= LINE_BYTES_MAX and path.is_file():
             data = file.read()
-            return decode(data) if _compression_of(data[:8]) is None else unpack(io.BytesIO(data), source)
+            return decode(data, source) if compression_of(data) is None else unpack(io.BytesIO(data), source)
         if size > TEXT_BYTES_MAX:  # before it is mapped, which takes address space
             raise long_text(source)
         # Check a large plain file through a memory map, before reading it.
         if size and path.is_file():
             mmap = importlib.import_module("mmap")
             with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as view:
-                packed = _compression_of(view[:8]) is not None
+                packed = compression_of(view[:HEAD_BYTES]) is not None
                 if not packed:
                     check_limits(view, size, source)
             if not packed:
-                return decode(file.read())
+                return decode(file.read(), source)
         return unpack(file, source)
 
 
@@ -222,10 +179,11 @@ def read_text(path: Place, source: str) -> Text:
 def open_plain(path: Place) -> Iterator[tuple[IO[bytes], bytes] | None]:
     """Open a file that can be streamed as it is, after its byte-order mark, together with its first bytes.
 
-    Yields None for any other: one that is compressed, in another encoding, past the limit, or no regular file.
+    Yields None for any other: one that is compressed, past the limit, or no regular file.
 
     Raises:
         OSError: it cannot be read.
+        HistoryError: as in `decode`.
     """
     if not isinstance(path, Path) or not path.is_file() or path.stat().st_size > TEXT_BYTES_MAX:
         yield None
@@ -235,7 +193,7 @@ def open_plain(path: Place) -> Iterator[tuple[IO[bytes], bytes] | None]:
         file.seek(start)
         head = file.read(_BUFFER_BYTES)
         file.seek(start)
-        yield (file, head) if _compression_of(head[:8]) is None and decode(head).data == head else None
+        yield (file, decode(head, str(path)).data) if compression_of(head) is None else None
 
 
 def read_document(path: Path, source: str, bytes_max: int) -> bytes:
@@ -256,7 +214,7 @@ def read_document(path: Path, source: str, bytes_max: int) -> bytes:
             text.write(chunk)
             if text.tell() > bytes_max:
                 raise too_long
-    data = decode(text.getvalue()).data
+    data = decode(text.getvalue(), source).data
     if not data.isascii():
         text_of(data, source)
     return data
@@ -266,17 +224,16 @@ def unpack(file: IO[bytes], source: str) -> Text:
     """Read, decompress and decode a stream."""
     raw: Any = file
     buffered = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
-    compression = _compression_of(buffered.peek(8)[:8])
+    compression = compression_of(buffered.peek(HEAD_BYTES))
     if compression is None:
-        return _text_from_chunks(_chunks(buffered, source))
-    name, opener = compression
-    with unpacking(name, source):
+        return _text_from_chunks(_chunks(buffered, source), source)
+    with unpacking(compression.name, source):
         # First pass: check the limits, and keep the text only while it is short.
         compressed = _CountingStream(buffered, keep=True)
         text = io.BytesIO()
         size, is_truncated = 0, False
         try:
-            for chunk in _chunks(opener(io.BufferedReader(compressed)), source):
+            for chunk in _chunks(compression.open(io.BufferedReader(compressed)), source):
                 size += len(chunk)
                 check_expansion(size, compressed.size, source)
                 if size <= _ONE_PASS_BYTES:
@@ -287,19 +244,19 @@ def unpack(file: IO[bytes], source: str) -> Text:
         if size > _ONE_PASS_BYTES:
             text.close()
             compressed.kept.seek(0)
-            return _text_from_chunks(_chunks(opener(compressed.kept), source))
-    decoded = decode(text.getvalue())
+            return _text_from_chunks(_chunks(compression.open(compressed.kept), source), source)
+    decoded = decode(text.getvalue(), source)
     return decoded._replace(cut=True) if is_truncated else decoded
 
 
-def _text_from_chunks(chunks: Iterator[bytes]) -> Text:
+def _text_from_chunks(chunks: Iterator[bytes], source: str) -> Text:
     """Join and decode the chunks. If compressed data ends early, the text is marked as truncated."""
     text = io.BytesIO()
     try:
         text.writelines(chunks)
     except EOFError:
-        return decode(text.getvalue())._replace(cut=True)
-    return decode(text.getvalue())
+        return decode(text.getvalue(), source)._replace(cut=True)
+    return decode(text.getvalue(), source)
 
 
 @contextmanager
@@ -307,16 +264,10 @@ def unpacking(name: str, source: str) -> Iterator[None]:
     """Turn the exceptions of a decompressor into a `HistoryError`."""
     try:
         yield
-    except ImportError:
-        raise _without_zstd(source) from None
     except HistoryError:
         raise
-    except Exception as error:
-        if isinstance(error, OSError | ValueError) or type(error).__name__ in _DAMAGED:
-            raise HistoryError(
-                f"{source}: the {name} data is damaged ({error}); copy the file again"
-            ) from None
-        raise
+    except (OSError, ValueError) + damage_errors() as error:  # noqa: RUF005 - mypy rejects a star here
+        raise HistoryError(f"{source}: the {name} data is damaged ({error}); copy the file again") from None
 
 
 def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
@@ -327,51 +278,21 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
     """
     raw: Any = file
     stream = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
-    compression = _compression_of(stream.peek(8)[:8])
-    with unpacking(compression[0] if compression else "text", source):
+    compression = compression_of(stream.peek(HEAD_BYTES))
+    with unpacking(compression.name if compression else "text", source):
         if compression is not None:
-            stream = io.BufferedReader(compression[1](stream))
+            stream = io.BufferedReader(compression.open(stream))
         try:
-            yield from _decoded_lines(stream, source)
+            line = decode(stream.readline(LINE_BYTES_MAX + 1), source).data
+            while line:
+                if len(line) > LINE_BYTES_MAX and not line.endswith(b"\n"):
+                    raise _long_line(source)
+                yield line
+                line = stream.readline(LINE_BYTES_MAX + 1)
         except EOFError:
             raise HistoryError(
                 f"{source}: the file is truncated; run without --online to check the complete part"
             ) from None
-
-
-def _decoded_lines(stream: io.BufferedReader, source: str) -> Iterator[bytes]:
-    head = stream.peek(_HEAD_BYTES)[:_HEAD_BYTES]
-    mark, encoding = next(
-        ((mark, encoding) for mark, encoding in _BYTE_ORDER_MARKS if head.startswith(mark)),
-        (b"", _unmarked_utf16(head)),
-    )
-    stream.read(len(mark))
-    if encoding in {"", "utf-8"}:
-        while line := stream.readline(LINE_BYTES_MAX + 1):
-            if len(line) > LINE_BYTES_MAX and not line.endswith(b"\n"):
-                raise _long_line(source)
-            yield line
-        return
-    text = io.TextIOWrapper(stream, encoding, newline="\n")
-    try:
-        while decoded := text.readline(LINE_BYTES_MAX + 1):
-            if len(decoded) > LINE_BYTES_MAX and not decoded.endswith("\n"):
-                raise _long_line(source)
-            yield decoded.encode()
-    finally:
-        text.detach()  # the stream is the caller's
-
-
-def _without_zstd(source: str) -> HistoryError:
-    return HistoryError(
-        f"{source}: the file is compressed with zstd, which this Python cannot read: pip install "
-        f"backports.zstd, or zstd -dc {source} | splitbrain check -"
-    )
-
-
-def _compression_of(head: bytes) -> tuple[str, Callable[[IO[bytes]], Any]] | None:
-    """Return the name and the decompressor of the format that these first bytes show; None for plain text."""
-    return next((compression for magic, compression in _COMPRESSIONS.items() if head.startswith(magic)), None)
 
 
 def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
@@ -413,7 +334,7 @@ def check_limits(data: Any, size: int, source: str) -> None:
 
 def has_line_limit(head: bytes) -> bool:
     """Whether the text is made of lines, and is not one value with brackets around it."""
-    return decode(head[:_HEAD_BYTES]).data.lstrip()[:1] not in {b"[", b"("}
+    return head.removeprefix(codecs.BOM_UTF8).lstrip()[:1] not in {b"[", b"("}
 
 
 def _long_line(source: str) -> HistoryError:
@@ -431,47 +352,19 @@ def long_text(source: str) -> HistoryError:
     )
 
 
-def decode(data: bytes) -> Text:
-    """Convert a text to UTF-8 without a byte-order mark. If all lines end in a carriage return, use newlines."""
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if data.startswith(mark):
-            return _recoded(data, data[len(mark) :], encoding)
-    utf16 = _unmarked_utf16(data[:_HEAD_BYTES])
-    return _recoded(data, data, utf16) if utf16 else Text(_with_newlines(data))
+def decode(data: bytes, source: str) -> Text:
+    """Return a text without its byte-order mark. The parsers find other bytes that are not UTF-8, with their line.
 
-
-def _unmarked_utf16(head: bytes) -> str:
-    """Return the encoding of UTF-16 without a byte-order mark, in which every other byte of ASCII is zero; else ""."""
-    pairs = len(head) // 2
-    if pairs < 4 or b"\0" not in head:
-        return ""
-    even, odd = head[0 : 2 * pairs : 2].count(0), head[1 : 2 * pairs : 2].count(0)
-    if odd > 0.7 * pairs and not even:
-        return "utf-16-le"
-    return "utf-16-be" if even > 0.7 * pairs and not odd else ""
-
-
-def _recoded(whole: bytes, body: bytes, name: str) -> Text:
-    """Convert `body`, the text after its byte-order mark, from the encoding `name`. If that fails, keep `whole`."""
-    if name == "utf-8":
-        return Text(_with_newlines(body))
-    decoder = codecs.getincrementaldecoder(name)()
-    try:
-        text = decoder.decode(body)
-    except UnicodeDecodeError:
-        return Text(whole)
-    # Bytes left in the decoder are half a character, so the file was truncated.
-    undecoded = decoder.getstate()[0]
-    return (
-        Text(_with_newlines(text.encode()), cut=bool(undecoded))
-        if text.strip() and "\0" not in text
-        else Text(whole)
-    )
-
-
-def _with_newlines(data: bytes) -> bytes:
-    """Replace carriage returns with newlines, if the text has no newline."""
-    return data.replace(b"\r", b"\n") if b"\r" in data[:_HEAD_BYTES] and b"\n" not in data else data
+    Raises:
+        HistoryError: it is a text that a parser might misread: UTF-16, UTF-32, or one without newlines.
+    """
+    if b"\0" in data[:4]:
+        raise not_utf8(data[:_HEAD_BYTES], 1, source)
+    if b"\r" in data[:_HEAD_BYTES].rstrip() and b"\n" not in data:
+        raise HistoryError(
+            f"{source}: the lines end in carriage returns: save the file as UTF-8 with newlines"
+        )
+    return Text(data.removeprefix(codecs.BOM_UTF8))
 
 
 def text_of(data: bytes, source: str) -> str:
@@ -496,7 +389,4 @@ def not_utf8(raw: bytes, line: int, source: str) -> HistoryError:
     except UnicodeDecodeError as error:
         at = error.start
     shown = raw[max(0, at - 20) : at + 20].decode("ascii", "backslashreplace")
-    return HistoryError(
-        f"{source}: line {line} is not UTF-8 ({shown!r}): save the file as UTF-8, for example with "
-        "iconv -f WINDOWS-1252 -t UTF-8"
-    )
+    return HistoryError(f"{source}: line {line} is not UTF-8 ({shown!r}): save the file as UTF-8")

@@ -29,11 +29,6 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.checkers.formats import stores, unpack
-from splitbrain.checkers.formats.jsonl import (
-    is_cut,
-    split_header,
-)
-from splitbrain.checkers.formats.parsed import Header
 from splitbrain.checkers.history import (
     CheckerCall,
     History,
@@ -46,26 +41,10 @@ from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, VALID, Assum
 from splitbrain.checkers.interpret import etcd, readers, scanning
 from splitbrain.checkers.interpret.detection import FORMATS, HEAD_BYTES, detect_format, format_of_head
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.native import decode_line, events_of_run
-from splitbrain.checkers.interpret.order import ORDERS
+from splitbrain.checkers.interpret.native import events_of_run
 from splitbrain.checkers.interpret.parsed_origin import attach_parser, parsed_history
 from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import VALUE_STORING, field_of
-
-__all__ = [
-    "FORMATS",
-    "ORDERS",
-    "Header",
-    "decode_line",
-    "encode_header",
-    "encode_op",
-    "is_cut",
-    "parse_history",
-    "read_history",
-    "split_header",
-    "write_history",
-]
-
 
 DIGITS_MAX = 4300  # Python's limit for parsing an integer
 _TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
@@ -354,7 +333,7 @@ def parse_history(
     fields: Fields = (),
 ) -> History:
     """Read a history from the bytes of a file, like `read_history`. `source` names it in messages."""
-    return _parse(unpack.decode(data), format, source, order, fields)
+    return _parse(unpack.decode(data, source), format, source, order, fields)
 
 
 def _parse(

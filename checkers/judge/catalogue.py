@@ -37,8 +37,6 @@ from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.checkers.workloads import LOG_OPERATIONS
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 
-__all__ = ["CHECKERS", "CheckerCall", "CheckerEntry", "checkers_that_know", "run_checker"]
-
 
 @dataclass(frozen=True, slots=True)
 class CheckerEntry:

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.formats.jsonl import is_cut, split_header
 from splitbrain.checkers.history import (
     READS,
     WRITES,
@@ -40,7 +41,6 @@ from splitbrain.checkers.interpret.fields.errors import (
     with_stated_meanings,
 )
 from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
-from splitbrain.checkers.interpret.files import is_cut, split_header
 from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED, no_read_succeeded
 from splitbrain.checkers.judge.leniency import NULLS, REVISIONS, unchecked_nulls

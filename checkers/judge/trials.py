@@ -73,7 +73,7 @@ def require_certainty(history: History, unchecked: Sequence[Unchecked], trials: 
     """
     problems = [part.note() for part in unchecked]
     for assumption in (trial.assumption for trial in trials if not trial.assumption.is_advice):
-        remedy = assumption.remedy or remedy_for_unread("NAME")
+        remedy = assumption.remedy or remedy_for_unread(assumption.field or "NAME")
         others = "".join(f"; or {alternative.option}" for alternative in assumption.alternatives)
         problems.append(f"{assumption.subject} {assumption.chosen} (to settle that: {remedy}{others})")
     if problems:

@@ -60,7 +60,6 @@ _TRANSACTION_SEARCH_STEPS = 5_000
 #: Built-in models that have a columnar form (`checkers.linear.columns`). They skip `validate_model`.
 _COLUMNAR_MODELS = frozenset({Register, StringKv, Counter})
 
-__all__ = ["ALGORITHMS", "Budget", "check_linearizable"]
 
 #: The values of the parameter ``algorithm``. ``auto`` uses all, and each other value restricts the check to one.
 ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "jit-bfs", "graph")

@@ -22,7 +22,7 @@ from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, Operation
 from splitbrain.checkers.history.scans import PRESENT
 from splitbrain.checkers.history.values import KEY_CHARS, Map, show
 from splitbrain.checkers.linear.atomic_scan_search import Access
-from splitbrain.checkers.linear.explain import call_text, with_revision_text
+from splitbrain.checkers.linear.explain.text import call_text, with_revision_text
 from splitbrain.checkers.linear.scans import ScanReads
 from splitbrain.checkers.models import uses_revisions
 from splitbrain.checkers.models.key_space import KeySpace

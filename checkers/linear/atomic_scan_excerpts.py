@@ -29,7 +29,7 @@ from msgspec import structs
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.atomic_scan_accesses import NO_TESTS
 from splitbrain.checkers.linear.atomic_scan_search import Access
-from splitbrain.checkers.linear.explain import call_text
+from splitbrain.checkers.linear.explain.text import call_text
 from splitbrain.checkers.linear.problem import NEVER
 
 #: The first excerpt spans this many returns on each side of the place where the search is stuck.

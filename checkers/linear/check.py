@@ -713,7 +713,7 @@ class Check:
         return element._explanation()
 
     def _describe_operations(self, key: Hashable) -> None:
-        from splitbrain.checkers.linear.explain import with_revision_text  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.text import with_revision_text  # noqa: PLC0415  (rule 2)
 
         if isinstance(self.model, UserModel):
             self.groups[key] = [described(operation, self.model) for operation in self.operations(key)]
@@ -754,7 +754,8 @@ class Check:
 
     def _explain_blocked(self, key: Hashable) -> Explanation:
         """Explain a verdict of the graph checker: by a minimal counterexample, else by the prefix that fails."""
-        from splitbrain.checkers.linear.explain import explain, explain_with_reason, failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import explain, explain_with_reason  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
 
         operations, blocked = self.operations(key), self.blocked[key]
         outcome = failed_search(operations, self.model)
@@ -781,10 +782,9 @@ class Check:
 
     def _explain_stale(self, key: Hashable) -> Explanation:
         """Explain a read that the interval check refuted. A short history is searched, for more detail."""
-        from splitbrain.checkers.linear.explain import (  # noqa: PLC0415  (rule 2)
-            explain,
-            explain_with_reason,
-            failed_search,
+        from splitbrain.checkers.linear.explain import explain, explain_with_reason  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.text import (  # noqa: PLC0415  (rule 2)
             seen_value,
             stale_arrows,
             stale_lines,
@@ -817,7 +817,8 @@ class Check:
     def _explain_container(self, key: Hashable) -> Explanation:
         """Explain a violation that `checkers.linear.containers` found."""
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain import explain_part, explain_with_reason, failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import explain_part, explain_with_reason  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
         # A *take* is a dequeue or pop. `lacks_takes`: more values vanished than indeterminate takes can have removed.
@@ -859,7 +860,8 @@ class Check:
 
     def _proof(self, part: list[Operation], key: Hashable) -> list[Operation]:
         """Return the operations that a shortcut blames, with any others that they need to be invalid alone."""
-        from splitbrain.checkers.linear.explain import completed_proof, failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain.proofs import completed_proof  # noqa: PLC0415  (rule 2)
 
         return (
             part

@@ -32,8 +32,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, HistoryError, Op
-from splitbrain.checkers.linear import Budget, check_linearizable
+from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.checkers.verdict.words import counted

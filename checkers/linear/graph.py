@@ -32,7 +32,8 @@ from collections.abc import Hashable, Iterator, Sequence, Sized
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from splitbrain._networkx import core as nx
+import networkx as nx
+
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models import Model, effect_of
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State

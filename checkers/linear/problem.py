@@ -40,13 +40,13 @@ from splitbrain.checkers.models import (
     RegisterCode,
     details_of,
     effect_of,
-    misfit,
     partition_of,
     reaches_of,
     register_code,
     uses_mismatch,
 )
 from splitbrain.checkers.models.effects import Effect, Inconsistent
+from splitbrain.checkers.models.protocol import misfit
 
 PURE, OVERWRITE, GENERAL = 0, 1, 2
 _EFFECTS = {

@@ -26,7 +26,7 @@ from itertools import count
 from msgspec import structs
 
 from splitbrain.checkers.history import SCAN, History, Op, Operation, paired_places
-from splitbrain.checkers.linear.explain import with_revision_text
+from splitbrain.checkers.linear.explain.text import with_revision_text
 from splitbrain.checkers.linear.scans import ScanReads
 from splitbrain.checkers.models.revisions import RevisionKv
 from splitbrain.checkers.verdict import Verdict

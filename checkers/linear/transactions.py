@@ -18,7 +18,8 @@ from typing import Any
 from splitbrain.checkers.history import History, HistoryError, is_transaction
 from splitbrain.checkers.history.calls import calls_of, hashable, with_values
 from splitbrain.checkers.linear.problem import NEVER
-from splitbrain.checkers.models import ANYTHING, MultiRegister
+from splitbrain.checkers.models import MultiRegister
+from splitbrain.checkers.models.registers import ANYTHING
 from splitbrain.checkers.verdict import Verdict
 
 

@@ -91,7 +91,7 @@ class RevisionRegister:
         return ("write", None) if f == "delete" else None
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """See `checkers.models.protocol.misfit`."""
         if self.code(operation) is not None:
             return None
         if operation.f == "cas":
@@ -202,7 +202,7 @@ class RevisionKv:
         return state[0].text() + (" (or similar)" if len(state) > 1 else "")
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """See `checkers.models.protocol.misfit`."""
         f, argument = operation.f, operation.argument
         if f == "cas" and not (isinstance(argument, tuple) and len(argument) == 2):
             return f"cas needs the pair [old, new], not {show(argument)}"

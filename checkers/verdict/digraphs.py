@@ -10,7 +10,8 @@ from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
-from splitbrain._networkx import core as nx
+import networkx as nx
+
 from splitbrain.checkers.verdict import drawing
 from splitbrain.checkers.verdict.figures import START, Arrow, Figure
 from splitbrain.checkers.verdict.text import printable

@@ -18,8 +18,6 @@ from dataclasses import dataclass, replace
 from splitbrain.checkers.verdict.figures import START, Arrow, Box, Figure
 from splitbrain.checkers.verdict.text import one_line, xml_text
 
-__all__ = ["BOXES_MAX", "START", "Arrow", "Box", "Figure", "abridged", "dot", "svg"]
-
 #: In pixels: the height of a line of text, the least distance between two events, a character's width, the margin.
 _LINE_HEIGHT, _EVENT_GAP, _CHAR_WIDTH, _MARGIN = 15, 28, 7.3, 12
 #: In pixels: the distance between parallel arrows, and between an arrow and a box.

@@ -20,7 +20,7 @@ from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import Row
 from splitbrain.harness.archive.packing import files_to_pack, pack
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, store
 
 _UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 
@@ -157,7 +157,7 @@ def _remove(directory: Path, rows: Iterable[Row], *, dry_run: bool) -> list[Row]
     removed = []
     for row in rows:
         run_dir = directory / row.name
-        if store.is_under_way(run_dir):  # it has started since the listing
+        if files.is_under_way(run_dir):  # it has started since the listing
             continue
         store.discard(run_dir)
         if run_dir.exists():

@@ -19,7 +19,7 @@ from splitbrain.checkers.formats.commit_log import read_log
 from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.listing import files_of
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import files
 from splitbrain.harness.record.results import (
     Results,
     find_results,
@@ -36,19 +36,19 @@ def find_problems(run_dir: Path) -> list[str]:
 
 def _problems(run_dir: Path) -> Iterator[str]:
     try:
-        plans.read(run_dir / store.PLAN)
+        plans.read(run_dir / files.PLAN)
     except ConfigError as error:
         yield str(error)
     results = yield from _check_results(run_dir)
-    yield from _check_history(run_dir / store.HISTORY, results)
+    yield from _check_history(run_dir / files.HISTORY, results)
     # `unpack.stored` gives the path under which a file exists, which may be that of its compressed copy.
-    if unpack.stored(run_dir / store.LOG).is_file():
+    if unpack.stored(run_dir / files.LOG).is_file():
         try:
-            read_log(run_dir / store.LOG)
+            read_log(run_dir / files.LOG)
         except HistoryError as error:
             yield str(error)
     checked = {
-        unpack.stored(run_dir / name) for name in (store.PLAN, store.RESULTS, store.HISTORY, store.LOG)
+        unpack.stored(run_dir / name) for name in (files.PLAN, files.RESULTS, files.HISTORY, files.LOG)
     }
     for file in files_of(run_dir):
         if file not in checked:
@@ -64,7 +64,7 @@ def _check_results(run_dir: Path) -> Generator[str, None, Results | None]:
         return None
     if results is None:
         check = files.command("check", run_dir)
-        yield f"{store.RESULTS} is missing, since the run was killed; `{check}` checks its history"
+        yield f"{files.RESULTS} is missing, since the run was killed; `{check}` checks its history"
     return results
 
 
@@ -90,7 +90,7 @@ def _check_history(file: Path, results: Results | None) -> Iterator[str]:
     else:
         recorded = results.history_sha256 if results is not None else None
         if recorded and digest.hexdigest() != recorded:
-            yield f"{file.name} was modified after the run: its digest differs from that in {store.RESULTS}"
+            yield f"{file.name} was modified after the run: its digest differs from that in {files.RESULTS}"
 
 
 def _check_readable(file: Path) -> Iterator[str]:

@@ -112,9 +112,9 @@ class Campaign:
                     yield self.add(result)
 
     def add(self, result: Result) -> Result:
-        """Count a result, and return it with only those features that no earlier seed reached."""
-        added = self.tally.add(self.counted(result))
-        return replace(result, features=added.features, new_features=added.new_features)
+        """Count a result, and return it."""
+        self.tally.add(self.counted(result))
+        return result
 
     @property
     def _is_stopped(self) -> bool:

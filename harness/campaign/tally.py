@@ -80,7 +80,6 @@ class Tally:
         cut_runs: all runs that the budget has ended early, whether they count or not.
         stored: how many results have a run directory.
         without_faults: the number of seeds in which no fault was injected.
-        reached: the state coverage: every state (`Result.features`) that some seed reached.
         effects: for each kind of fault, "" if it took effect in some seed, else the reason why it did not.
         properties: for each `splitbrain.sometimes`, whether it held in some seed.
         groups: the seeds that were not valid, by signature.
@@ -110,7 +109,6 @@ class Tally:
     sim_seconds: float = 0.0
     wall_seconds: float = 0.0
     recovered_ms_max: float | None = None
-    reached: set[int] = field(default_factory=set)
     effects: dict[str, str] = field(default_factory=dict)
     properties: dict[str, bool] = field(default_factory=dict)
     groups: dict[str, Group] = field(default_factory=dict)
@@ -133,8 +131,8 @@ class Tally:
             requires_failover=required.failover,
         )
 
-    def add(self, result: Result) -> Result:
-        """Count a result, and return it with only those features that no earlier seed reached."""
+    def add(self, result: Result) -> None:
+        """Count a result."""
         self.wall_seconds += result.wall_seconds
         self.checker_error = self.checker_error or result.checker_error
         is_counted = result.is_failure or not result.is_unreached
@@ -143,7 +141,7 @@ class Tally:
         if not is_counted:
             self.checklist.unreached.add(result.basic_check)
             self.unreached += 1
-            return result
+            return
         if result.basic_check:
             self.checklist.results[result.basic_check] = result
         else:
@@ -165,9 +163,6 @@ class Tally:
             self.server_versions.append(str(result.server_version))
         if not (result.basic_check and result.is_thin):
             self._group(result)
-        new = tuple(dict.fromkeys(feature for feature in result.features if feature not in self.reached))
-        self.reached.update(new)
-        return replace(result, features=new, new_features=len(new))
 
     def give_up_if_futile(self) -> bool:
         """Give up, and return true, if the latest seeds failed to start or a kind of operation failed in all seeds."""

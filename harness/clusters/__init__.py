@@ -1,12 +1,8 @@
 """Clusters: where the system under test runs. Each kind has a folder, and `registry` loads the one that is chosen."""
 
-from splitbrain.harness.clusters.registry import (
-    CLUSTERS,
-    check,
-    make_cluster,
-    provider_of,
-    require,
-    with_nodes,
-)
-
-__all__ = ["CLUSTERS", "check", "make_cluster", "provider_of", "require", "with_nodes"]
+from splitbrain.harness.clusters.registry import CLUSTERS as CLUSTERS
+from splitbrain.harness.clusters.registry import check as check
+from splitbrain.harness.clusters.registry import make_cluster as make_cluster
+from splitbrain.harness.clusters.registry import provider_of as provider_of
+from splitbrain.harness.clusters.registry import require as require
+from splitbrain.harness.clusters.registry import with_nodes as with_nodes

@@ -25,7 +25,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.campaign import pool

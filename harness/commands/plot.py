@@ -6,7 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files
 from splitbrain.harness.record.legacy import upgraded
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import plot
@@ -18,13 +18,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--output",
         type=Path,
         metavar="FILE",
-        help=f"the SVG file to write (default {store.PLOT} in the run's directory)",
+        help=f"the SVG file to write (default {files.PLOT} in the run's directory)",
     )
 
 
 def main(args: argparse.Namespace) -> int:
     """Write the plot, and print its path."""
-    file: Path = args.output or args.run_dir / store.PLOT
+    file: Path = args.output or args.run_dir / files.PLOT
     plot.save(args.run_dir, upgraded(read_results(args.run_dir), args.run_dir), file)
     sys.stdout.write(f"{file}\n")
     return 0

@@ -73,7 +73,7 @@ def _has_recorded(run_dir: Path) -> bool:
     try:
         if set(os.listdir(run_dir)) - {files.PLAN, files.VERSION, files.HISTORY}:  # noqa: PTH208 - names only
             return True
-        with (run_dir / store.HISTORY).open("rb") as history:
+        with (run_dir / files.HISTORY).open("rb") as history:
             return len(list(itertools.islice(history, 2))) > 1
     except OSError:
         return False

@@ -13,7 +13,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import check
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import files
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report import page, trace
 from splitbrain.harness.report.page import history_digest
@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=Path,
         metavar="FILE",
         help=(
-            f"the HTML file to write (default: {store.PAGE} in the run's directory, or NAME.report.html "
+            f"the HTML file to write (default: {files.PAGE} in the run's directory, or NAME.report.html "
             "next to a history file)"
         ),
     )
@@ -46,7 +46,7 @@ def main(args: argparse.Namespace) -> int:
         ConfigError: the path is neither a run nor one history, or the run's history was modified.
     """
     path: Path = args.run_dir
-    if stored(path / store.PLAN).is_file():  # `stored` also finds a compressed file
+    if stored(path / files.PLAN).is_file():  # `stored` also finds a compressed file
         return _report_run(args, path)
     task = check.task_of(path, searches=True)
     if task is None:
@@ -65,19 +65,19 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
         if name != "allow_code" and getattr(args, name) != default:
             raise ConfigError(
                 f"--{name} applies only to a history file, but {run_dir} is a run, whose report shows the "
-                f"stored verdict; leave the option out, or give {run_dir / store.HISTORY}"
+                f"stored verdict; leave the option out, or give {run_dir / files.HISTORY}"
             )
     results = find_results(run_dir)
     try:
         is_history_modified = history_digest.is_modified(run_dir, results)
     except OSError as error:
         raise ConfigError(
-            f"history {run_dir / store.HISTORY}: {error.strerror or error}; give the directory of a run"
+            f"history {run_dir / files.HISTORY}: {error.strerror or error}; give the directory of a run"
         ) from None
     # Rewrite trace.json, the page's details of a failure. That may need to import code that the plan names.
-    if results and not is_history_modified and not (plan := plans.read(run_dir / store.PLAN)).config.scenario:
+    if results and not is_history_modified and not (plan := plans.read(run_dir / files.PLAN)).config.scenario:
         try:
-            with named_by(run_dir / store.PLAN, allow_code=args.allow_code):
+            with named_by(run_dir / files.PLAN, allow_code=args.allow_code):
                 trace.save_again(run_dir, plan, results)
         except CodeNotAllowedError as error:
             if not stored(run_dir / files.TRACE).exists():

@@ -51,7 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="directory of a failing run or of a saved failure (default: the newest run)",
     )
     add(
-        "--budget", "--budget-s", dest="budget_s", type=durations.in_seconds, metavar="TIME",
+        "--budget", dest="budget_s", type=durations.in_seconds, metavar="TIME",
         help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
         f"Maelstrom nodes, {SHRINK_REAL_S:g}s for unmodified servers)",
     )  # fmt: skip
@@ -173,7 +173,7 @@ def _read_plan(run_dir: Path) -> Plan:
             f"the directory {str(run_dir)!r} does not exist; give the directory of a stored run"
         )
     links.require_contained(run_dir)
-    return plans.read(run_dir / store.PLAN, allow_code=True)
+    return plans.read(run_dir / files.PLAN, allow_code=True)
 
 
 def _size(plan: Plan) -> str:

@@ -170,7 +170,6 @@ class SweepDisplay:
             "invalid": tally.count("invalid"),
             "unknown": tally.count("unknown"),
             "sim_seconds": round(tally.sim_seconds, 3),
-            "states_reached": len(tally.reached),
             "recovered_ms_max": tally.recovered_ms_max,
             "groups": [
                 {
@@ -211,11 +210,6 @@ class SweepDisplay:
         lines = [
             f"in all seeds: {counted(tally.faults, 'fault')} injected, {counted(tally.ops, 'operation')}"
         ]
-        if tally.reached:
-            lines.append(
-                f"state coverage: {len(tally.reached)} distinct cluster states reached (states differ in the "
-                "nodes' roles, replication lag or recent events, such as elections)"
-            )
         if tally.recovered_ms_max is not None:
             lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")
         return lines

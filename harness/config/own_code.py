@@ -10,11 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers.plugins import own_code
-from splitbrain.checkers.plugins.own_code import OwnCodeError, file_beside, is_place
+from splitbrain.checkers.plugins.own_code import OwnCodeError, file_beside
 from splitbrain.harness.errors import ConfigError
-
-__all__ = ["absolute", "file_beside", "is_place", "load", "made", "short"]
-
 
 MAELSTROM = "maelstrom:"  # the prefix of a node's command line, or of a workload's name
 

@@ -1,4 +1,4 @@
-"""Reading TOML files within limits, and finding the line of a setting for error messages."""
+"""Reading TOML files, and finding the line of a setting for error messages."""
 
 from __future__ import annotations
 
@@ -7,14 +7,8 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
-from splitbrain.checkers.formats.nesting import too_deep_line
-from splitbrain.checkers.formats.unpack import read_document
-from splitbrain.checkers.history import HistoryError
 from splitbrain.harness.config.spellings import name_of
 from splitbrain.harness.errors import ConfigError
-
-CONFIG_BYTES_MAX = 1 << 20
-CONFIG_DEPTH_MAX = 100  # below the limit of a plan, which contains the configuration
 
 # A TOML string of any of the four kinds, or a comment. The closing quotes are optional: otherwise each unclosed string
 # would be scanned to its end and then retried from the next quote, which takes quadratic time.
@@ -23,34 +17,27 @@ _STRING_OR_COMMENT = re.compile(
     r"'''(?:[^']|'(?!''))*+'{0,5}|'[^'\n]*+'?|#[^\n]*+",
     re.DOTALL,
 )
-_KEY_OR_VALUE = re.compile(r"[^=,\n\[\]{}]+")
 
 
 def read_toml(file: Path) -> dict[str, Any]:
-    """Read a TOML file, in whatever encoding it was saved.
+    """Read a TOML file.
 
     Raises:
-        ConfigError: it cannot be read, is not TOML, or exceeds a limit.
+        ConfigError: it cannot be read, or is not TOML.
     """
     source = f"config file {file}"
     try:
-        text = read_document(file, source, CONFIG_BYTES_MAX).decode()
+        values = tomllib.loads(file.read_text(encoding="utf-8-sig"))
+        name_with_nul = next((name for name, value in values.items() if _has_nul({name: value})), None)
     except OSError as error:
         raise ConfigError(f"{source}: {error.strerror}; give a readable file") from None
-    except HistoryError as error:
-        raise ConfigError(str(error)) from None
-    too_deep = f"is nested deeper than {CONFIG_DEPTH_MAX} levels; flatten it"
-    if (line := _too_deep_line(text)) is not None:
-        raise ConfigError(f"{source}: line {line} {too_deep}")
-    try:
-        values = tomllib.loads(text)
+    except UnicodeDecodeError:
+        raise ConfigError(f"{source} is not UTF-8: save the file as UTF-8") from None
     except ValueError as error:  # also an integer with more digits than Python reads
         raise ConfigError(f"{source}: not TOML: {error}; fix the file") from None
-    # Table headers, dotted keys and brackets may each be within the limit, and exceed it together.
-    for name, value in values.items():
-        if _depth(value) > CONFIG_DEPTH_MAX:
-            raise ConfigError(f"{source}: {name} {too_deep}{line_of(file, name)}")
-    if name_with_nul := next((name for name, value in values.items() if _has_nul({name: value})), None):
+    except RecursionError:
+        raise ConfigError(f"{source} is nested too deeply; flatten it") from None
+    if name_with_nul is not None:
         raise ConfigError(
             f"{source}: {name_with_nul} has a NUL character, which no name or path can have"
             f"{line_of(file, name_with_nul)}"
@@ -69,32 +56,9 @@ def _has_nul(value: Any) -> bool:
     return isinstance(value, str) and "\0" in value
 
 
-def _too_deep_line(text: str) -> int | None:
-    """Return the first line that nests too deeply, or None.
-
-    This runs before parsing, because tomllib recurses on brackets and needs quadratic memory for a dotted key.
-    """
-    without_strings = _STRING_OR_COMMENT.sub(_newlines, text)
-    deep_key = next(
-        (key for key in _KEY_OR_VALUE.finditer(without_strings) if key[0].count(".") > CONFIG_DEPTH_MAX), None
-    )
-    if deep_key is not None:
-        return without_strings.count("\n", 0, deep_key.start()) + 1
-    return too_deep_line(without_strings.encode(), CONFIG_DEPTH_MAX)
-
-
 def _newlines(match: re.Match[str]) -> str:
     """Return only the newlines of a match, so that replacing it preserves line numbers."""
     return "\n" * match[0].count("\n")
-
-
-def _depth(value: Any) -> int:
-    """Return how deeply tables and arrays are nested in a value, level by level to avoid recursion."""
-    depth, level = 0, [value]
-    while level := [item for item in level if isinstance(item, dict | list)]:
-        depth += 1
-        level = [member for item in level for member in (item.values() if isinstance(item, dict) else item)]
-    return depth
 
 
 def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
@@ -108,7 +72,7 @@ def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
     if not file.is_file():  # a pipe cannot be read again
         return ""
     in_table = table is None
-    text = read_document(file, str(file), CONFIG_BYTES_MAX).decode()
+    text = file.read_text(encoding="utf-8-sig")
     # Blank out multi-line strings, whose lines may look like settings. Keep one-line strings: they may be quoted keys.
     text = _STRING_OR_COMMENT.sub(lambda match: _newlines(match) or match[0], text)
     for number, line in enumerate(text.split("\n"), 1):

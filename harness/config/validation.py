@@ -1,8 +1,7 @@
 """Validate a configuration against the table of settings, of which each `row` is a `Setting`.
 
-Any mistake in flags, files or decorators is an error (`validate`). Earlier releases did not apply the limits to a
-`Config` built by a program, so there a mistake is only a warning, unless it makes a run impossible
-(`require_runnable`).
+Any mistake in flags, files, decorators or a program's `Config` is an error (`validate`). A stored plan may exceed the
+limits, so there a mistake is only a warning, unless it makes a run impossible (`require_runnable`).
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ from splitbrain.harness.errors import TYPE_NAMES, ConfigError
 
 T = TypeVar("T", Config, ScenarioConfig)
 
-# A `Config` from a program or a stored run may exceed the limit of a size (`Setting.is_size`) by up to this factor.
+# A stored plan may exceed the limit of a size (`Setting.is_size`) by up to this factor.
 SIZE_TOLERANCE = 100
 _IMAGE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/:@-]*")
 

@@ -82,7 +82,7 @@ def _find_problem(event: Any, context: Context) -> str | None:
 def validate(generator: Liftable) -> Generator:
     """Wrap a generator so that an invalid operation or an exception raises a descriptive `GeneratorError`.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> class Wrong:
     ...     def op(self, context):
     ...         return (Event(0, 7, 7, "read"), self)
@@ -113,7 +113,7 @@ def problems(
         nemesis_fs: the operations that only the nemesis supports.
         ops_max: the maximum number of operations to examine.
 
-    >>> from splitbrain.harness.generators import ask, clients, nemesis, on_threads, repeat, limit
+    >>> from splitbrain.generators import ask, clients, nemesis, on_threads, repeat, limit
     >>> problems(limit(9, clients(repeat(ask("read")))), client_fs=frozenset({"read"}))
     []
     >>> problems(limit(1, nemesis(ask("read"))), client_fs=frozenset({"read"}))

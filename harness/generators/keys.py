@@ -40,7 +40,7 @@ def _keyed(key: Any, make: Callable[[Any], Liftable]) -> Generator:
 def sequential_keys(keys: Iterable[Any], make: Callable[[Any], Liftable]) -> Generator:
     """Run the generator `make(key)` for each key in turn, with all threads working on the same key.
 
-    >>> from splitbrain.harness.generators import ask, quick, repeat
+    >>> from splitbrain.generators import ask, quick, repeat
     >>> [event.key for event in quick(sequential_keys(["x", "y"], lambda key: repeat(ask("read"), 2)))]
     ['x', 'x', 'y', 'y']
     """
@@ -204,7 +204,7 @@ def concurrent_keys(size: int, keys: Iterable[Any], make: Callable[[Any], Liftab
 
     A group whose generator is exhausted takes the next key. The number of clients must be a multiple of `size`.
 
-    >>> from splitbrain.harness.generators import ask, quick, repeat
+    >>> from splitbrain.generators import ask, quick, repeat
     >>> events = quick(concurrent_keys(2, ["x", "y", "z"], lambda key: repeat(ask("read"), 2)), concurrency=4)
     >>> sorted(event.key for event in events)
     ['x', 'x', 'y', 'y', 'z', 'z']

@@ -48,7 +48,7 @@ class _Limit:
 def limit(count: int, generator: Liftable) -> Generator:
     """Limit a generator to at most `count` operations.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
     >>> len(quick(limit(3, repeat(ask("read")))))
     3
@@ -59,7 +59,7 @@ def limit(count: int, generator: Liftable) -> Generator:
 def once(generator: Liftable) -> Generator:
     """Limit a generator to at most one operation.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
     >>> len(quick(once(repeat(ask("read")))))
     1
@@ -94,7 +94,7 @@ class _Repeat:
 def repeat(generator: Liftable, count: int = -1) -> Generator:
     """Repeat a generator's first operation forever, or `count` times. The generator does not advance.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.f for event in quick(repeat([ask("a"), ask("b")], 3))]
     ['a', 'a', 'a']
@@ -130,7 +130,7 @@ class _Cycle:
 def cycle(generator: Liftable, count: int = -1) -> Generator:
     """Repeat a whole generator forever, or `count` times.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.f for event in quick(cycle([ask("a"), ask("b")], 2))]
     ['a', 'b', 'a', 'b']
@@ -198,7 +198,7 @@ def process_limit(count: int, generator: Liftable) -> Generator:
     If there are more than `count` threads, only the first `count` are used. Each ``info`` outcome consumes a process,
     so this bounds the number of concurrent indeterminate operations, which make checking expensive.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import after_ms, simulate
     >>> events = simulate(process_limit(4, repeat(ask("read"))), nemesis=False, complete=after_ms(1, "info"))
     >>> sorted({event.process for event in events})
@@ -229,7 +229,7 @@ class _ConcurrencyLimit:
 def concurrency_limit(count: int, generator: Liftable) -> Generator:
     """Block a generator while `count` or more threads are busy.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> events = simulate(concurrency_limit(1, repeat(ask("read"), 2)), nemesis=False)
     >>> [event.kind for event in events]
@@ -265,7 +265,7 @@ class _UntilOk:
 def until_ok(generator: Liftable) -> Generator:
     """Run a generator until one of its own operations succeeds.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> kinds = iter(["fail", "fail", "ok"])
     >>> events = simulate(until_ok(repeat(ask("read"))), concurrency=1, nemesis=False,

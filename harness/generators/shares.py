@@ -134,7 +134,7 @@ def reserve(*parts: Any) -> Generator:
     An example is ``reserve(5, writes, 10, cas, reads)``. Threads are counted within the current context, so each group
     of `concurrent_keys` can divide its own threads.
 
-    >>> from splitbrain.harness.generators import ask, limit, repeat
+    >>> from splitbrain.generators import ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import quick
     >>> events = quick(limit(50, reserve(1, repeat(ask("write")), repeat(ask("read")))), concurrency=3)
     >>> sorted({(event.thread, event.f) for event in events})

@@ -65,7 +65,7 @@ class _On:
 def on_threads(threads: Threads, generator: Liftable) -> Generator:
     """Restrict a generator to some threads, given as numbers or as a predicate. It sees no other threads.
 
-    >>> from splitbrain.harness.generators import ask, repeat
+    >>> from splitbrain.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import quick
     >>> {event.thread for event in quick(on_threads([1], repeat(ask("read"), 9)), concurrency=3)}
     {1}
@@ -85,7 +85,7 @@ def _nemesis(context: Context) -> int:
 def clients(generator: Liftable, nemesis_generator: Liftable = None) -> Generator:
     """Run a generator on the client threads, and optionally `nemesis_generator` on the nemesis thread.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> [event.process for event in simulate(clients(ask("read"), ask("kill"))) if event.kind == "invoke"]
     [1, 'nemesis']
@@ -97,7 +97,7 @@ def clients(generator: Liftable, nemesis_generator: Liftable = None) -> Generato
 def nemesis(generator: Liftable, client_generator: Liftable = None) -> Generator:
     """Run a generator on the nemesis thread, and optionally `client_generator` on the client threads.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> nemesis(ask("kill")).op(Context.start(2))[0].process
     'nemesis'
     """
@@ -176,7 +176,7 @@ def any_of(*generators: Liftable, weights: Iterable[int] | None = None) -> Gener
 
     Every generator receives every update.
 
-    >>> from splitbrain.harness.generators import ask, delay, repeat
+    >>> from splitbrain.generators import ask, delay, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> both = any_of(delay(2, repeat(ask("slow"), 2)), delay(1, repeat(ask("fast"), 3)))
     >>> [event.time_us // 1_000_000 for event in simulate(both) if event.kind == "invoke"]
@@ -201,7 +201,7 @@ def _weights(weights: Iterable[int] | None, count: int) -> tuple[int, ...]:
 def shortest_any(*generators: Liftable) -> Generator:
     """Combine generators like `any_of`, but stop as soon as one of them is exhausted.
 
-    >>> from splitbrain.harness.generators import ask, repeat, delay
+    >>> from splitbrain.generators import ask, repeat, delay
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.f for event in quick(shortest_any(delay(1, repeat(ask("read"))), delay(1, [ask("stop")])))].count("stop")
     1
@@ -280,7 +280,7 @@ class _Each:
 def each_thread(generator: Liftable) -> Generator:
     """Run an independent copy of the generator on each thread.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
     >>> sorted((event.thread, event.f) for event in quick(each_thread([ask("a"), ask("b")])))
     [(0, 'a'), (0, 'b'), (1, 'a'), (1, 'b')]
@@ -291,7 +291,7 @@ def each_thread(generator: Liftable) -> Generator:
 def each_process(generator: Liftable) -> Generator:
     """Run an independent copy of the generator for each process: a thread starts over after an ``info`` outcome.
 
-    >>> from splitbrain.harness.generators import ask, limit
+    >>> from splitbrain.generators import ask, limit
     >>> from splitbrain.harness.generators.simulate import after_ms, simulate
     >>> events = simulate(limit(4, each_process([ask("a"), ask("b")])), concurrency=1, nemesis=False,
     ...                   complete=after_ms(1, "info"))
@@ -380,7 +380,7 @@ def mix(*generators: Liftable, weights: Iterable[int] | None = None) -> Generato
 
     If the chosen generator has no operation ready, another takes its turn. Every generator receives every update.
 
-    >>> from splitbrain.harness.generators import ask, limit, repeat
+    >>> from splitbrain.generators import ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import quick
     >>> fs = [event.f for event in quick(limit(1000, mix(repeat(ask("r")), repeat(ask("w")), weights=(3, 1))))]
     >>> 700 < fs.count("r") < 800
@@ -419,7 +419,7 @@ class _FlipFlop:
 def flip_flop(first: Liftable, second: Liftable) -> Generator:
     """Alternate between the operations of two generators, until one of them is exhausted.
 
-    >>> from splitbrain.harness.generators import ask, repeat
+    >>> from splitbrain.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.f for event in quick(flip_flop(repeat(ask("start"), 2), repeat(ask("stop"))))]
     ['start', 'stop', 'start', 'stop']
@@ -447,7 +447,7 @@ class _Synchronize:
 def synchronize(generator: Liftable) -> Generator:
     """Start a generator once all threads are idle. A single hanging operation therefore blocks it.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> events = simulate([ask("a"), synchronize(ask("b"))])
     >>> [(event.f, event.kind) for event in events]
@@ -459,7 +459,7 @@ def synchronize(generator: Liftable) -> Generator:
 def phases(*generators: Liftable) -> Generator:
     """Run generators in order, starting each after all operations of the previous one have completed.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> [event.f for event in simulate(phases(ask("write"), ask("read"))) if event.kind == "ok"]
     ['write', 'read']
@@ -470,7 +470,7 @@ def phases(*generators: Liftable) -> Generator:
 def then(second: Liftable, first: Liftable) -> Generator:
     """Run `first`, wait for all its operations to complete, and then run `second`.
 
-    >>> from splitbrain.harness.generators import ask
+    >>> from splitbrain.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.f for event in quick(then(ask("read"), ask("write")))]
     ['write', 'read']

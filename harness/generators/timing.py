@@ -53,7 +53,7 @@ class _TimeLimit:
 def time_limit(seconds: float, generator: Liftable) -> Generator:
     """Stop a generator `seconds` after its first operation. No operation starts at or after that time.
 
-    >>> from splitbrain.harness.generators import ask, repeat
+    >>> from splitbrain.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> events = simulate(time_limit(0.02, repeat(ask("read"))), concurrency=1, nemesis=False)
     >>> [event.time_us for event in events if event.kind == "invoke"]
@@ -115,7 +115,7 @@ class _Spaced:
 def stagger(seconds: float, generator: Liftable) -> Generator:
     """Space operations `seconds` apart on average, over all threads. Each gap is uniform from 0 to twice that.
 
-    >>> from splitbrain.harness.generators import ask, limit, repeat
+    >>> from splitbrain.generators import ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> events = simulate(limit(1000, stagger(0.01, repeat(ask("read")))), concurrency=10)
     >>> 9 < events[-1].time_us / US_PER_S < 11
@@ -128,7 +128,7 @@ def stagger(seconds: float, generator: Liftable) -> Generator:
 def delay(seconds: float, generator: Liftable) -> Generator:
     """Schedule operations at fixed intervals of `seconds`, starting with the first. Late operations catch up.
 
-    >>> from splitbrain.harness.generators import ask, repeat
+    >>> from splitbrain.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> events = simulate(delay(0.5, repeat(ask("read"), 3)))
     >>> [event.time_us for event in events if event.kind == "invoke"]
@@ -185,7 +185,7 @@ def cycle_times(*windows: tuple[float, Liftable]) -> Generator:
 
     Each generator resumes where it left off. The cycle ends when the current generator is exhausted.
 
-    >>> from splitbrain.harness.generators import ask, repeat, time_limit
+    >>> from splitbrain.generators import ask, repeat, time_limit
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> calm, busy = delay(1, repeat(ask("calm"))), delay(0.5, repeat(ask("busy")))
     >>> events = simulate(time_limit(4, cycle_times((2, calm), (1, busy))))
@@ -243,7 +243,7 @@ def cache(seconds: float, generator: Liftable) -> Generator:
     Combinators such as `any_of` poll all their generators each time, and discard all operations but one. When a cached
     operation is reused, it is assigned to an idle thread, and to a time that is not in the past.
 
-    >>> from splitbrain.harness.generators import any_of, ask, limit, repeat
+    >>> from splitbrain.generators import any_of, ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
     >>> made = []
     >>> def costly():

@@ -60,7 +60,7 @@ class _Map:
 def map_ops(change: Callable[[Event], Event], generator: Liftable) -> Generator:
     """Transform each operation of a generator with the function `change`.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> quick(map_ops(lambda event: msgspec.structs.replace(event, key="y"), ask("read", "x")))[0].key
     'y'
     """
@@ -70,7 +70,7 @@ def map_ops(change: Callable[[Event], Event], generator: Liftable) -> Generator:
 def f_map(names: Mapping[str, str], generator: Liftable) -> Generator:
     """Rename operations according to `names`, for example to distinguish those of several generators.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> quick(f_map({"start": "start-partition"}, ask("start")))[0].f
     'start-partition'
     """
@@ -80,7 +80,7 @@ def f_map(names: Mapping[str, str], generator: Liftable) -> Generator:
 def filter_ops(keep: Callable[[Event], bool], generator: Liftable) -> Generator:
     """Keep only the operations for which `keep` returns true.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> [event.value for event in quick(filter_ops(lambda e: e.value % 2, (ask("add", None, n) for n in range(6))))]
     [1, 3, 5]
     """
@@ -101,7 +101,7 @@ class _Deaf(IgnoresUpdates):
 def ignore_updates(generator: Liftable) -> Generator:
     """Wrap a generator so that it receives no updates about invocations and completions.
 
-    >>> from splitbrain.harness.generators import ask, quick, until_ok, repeat, limit
+    >>> from splitbrain.generators import ask, quick, until_ok, repeat, limit
     >>> len(quick(limit(3, ignore_updates(until_ok(repeat(ask("read")))))))
     3
     """
@@ -129,7 +129,7 @@ class _OnUpdate:
 def on_update(function: OnUpdate, generator: Liftable) -> Generator:
     """Replace the generator with the result of `function(generator, context, event)` on each update.
 
-    >>> from splitbrain.harness.generators import ask, quick, repeat
+    >>> from splitbrain.generators import ask, quick, repeat
     >>> def stop(generator, context, event):
     ...     return None if event.kind == "ok" else generator.update(context, event)
     >>> len(quick(on_update(stop, repeat(ask("read"))), concurrency=1))
@@ -158,7 +158,7 @@ class _Trace:
 def trace(generator: Liftable, say: Callable[[str], object]) -> Generator:
     """Log each call of a generator's `op` (with its result) and `update`, by passing a message to `say`.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> said = []
     >>> _ = quick(trace(ask("read"), said.append))
     >>> said[-1]
@@ -187,7 +187,7 @@ class _Later(IgnoresUpdates):
 def later(make: Callable[[], Liftable]) -> Generator:
     """Create a generator lazily: call `make` once, when an operation is first needed and a thread is idle.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> [event.f for event in quick([ask("a"), later(lambda: ask("b"))])]
     ['a', 'b']
     """
@@ -200,7 +200,7 @@ class Promise:
     It lets one part of a generator decide what another does. That works only in a run that is driven by its generator
     (`execute(..., live=generator)`), since a plan is made before any results are known.
 
-    >>> from splitbrain.harness.generators import ask, on_update, quick
+    >>> from splitbrain.generators import ask, on_update, quick
     >>> promise = Promise()
     >>> def decide(generator, context, event):
     ...     if event.kind == "ok":
@@ -230,7 +230,7 @@ class Promise:
 def promise() -> Promise:
     """Return a placeholder generator that blocks until its `give(generator)` method supplies the real one.
 
-    >>> from splitbrain.harness.generators import ask, quick
+    >>> from splitbrain.generators import ask, quick
     >>> later_on = promise()
     >>> later_on.give(ask("read"))
     >>> [event.f for event in quick(later_on)]

@@ -47,6 +47,7 @@ from splitbrain.harness.config.resolve import ACCEPT_KEYS, NIGHTLY_KEYS, SUITE_K
 from splitbrain.harness.config.spellings import canonical
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.toml_files import line_of
+from splitbrain.harness.config.validation import setting_in
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.subjects import settings as subject_settings
@@ -200,7 +201,7 @@ def _parse(file: Path, table: Mapping[str, Any] | None = None) -> _File:
     except msgspec.ValidationError as error:
         raise ConfigError(
             f"{file}: {error}; the valid keys are budget, runs, failures, artifacts, artifacts_size, [accept] "
-            f"and [suites.NAME]{line_of(file, configs.setting_in(str(error)))}"
+            f"and [suites.NAME]{line_of(file, setting_in(str(error)))}"
         ) from None
     if unexplained := next((name for name, reason in parsed.accept.items() if not reason.strip()), None):
         raise ConfigError(

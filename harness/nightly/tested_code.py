@@ -22,7 +22,7 @@ from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import version
-from splitbrain.harness.record.own_files import Release, own_name, releases
+from splitbrain.harness.record.own_files import Release, is_own, releases
 from splitbrain.harness.reproduce.corpus import FailureRecord
 from splitbrain.harness.subjects.code_version import DIGEST_DIGITS, PlanCode, file_sha256
 
@@ -110,7 +110,7 @@ def _project_file_digests(settings: Settings) -> list[bytes]:
     file_digests = []
     for file in sorted(_project_files(settings.folder.resolve())):
         is_output = file.is_relative_to(settings.failures) or file.is_relative_to(settings.artifacts)
-        if is_output or own_name(file) is not None:  # the project may hold a copy of splitbrain
+        if is_output or is_own(file):  # the project may hold a copy of splitbrain
             continue
         sha256 = file_sha256(file)
         if sha256 is not None:

@@ -1,33 +1,11 @@
 """The plan of a run: every random choice that can be made in advance, drawn from a seed and stored before the run."""
 
-from splitbrain.harness.plan.model import (
-    BEYOND_S_MAX,
-    LIVENESS_OVERLAP_MS,
-    PLAN_VERSION,
-    SLOW_START_MS,
-    Plan,
-    catalogue_of,
-    check_operations,
-    draw,
-    encode,
-    encode_for,
-    read,
-    timing_of,
-    with_faults,
-)
-
-__all__ = [
-    "BEYOND_S_MAX",
-    "LIVENESS_OVERLAP_MS",
-    "PLAN_VERSION",
-    "SLOW_START_MS",
-    "Plan",
-    "catalogue_of",
-    "check_operations",
-    "draw",
-    "encode",
-    "encode_for",
-    "read",
-    "timing_of",
-    "with_faults",
-]
+from splitbrain.harness.plan.model import Plan as Plan
+from splitbrain.harness.plan.model import catalogue_of as catalogue_of
+from splitbrain.harness.plan.model import check_operations as check_operations
+from splitbrain.harness.plan.model import draw as draw
+from splitbrain.harness.plan.model import encode as encode
+from splitbrain.harness.plan.model import encode_for as encode_for
+from splitbrain.harness.plan.model import read as read
+from splitbrain.harness.plan.model import timing_of as timing_of
+from splitbrain.harness.plan.model import with_faults as with_faults

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.history.assumptions import assume_option
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
-from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.checkers.models import Model, Register, model_by_name
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config

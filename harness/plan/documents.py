@@ -13,7 +13,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.schedule import FaultEvent, decode
 
-PLAN_BYTES_MAX = 1 << 30  # a plan with `config.OPERATIONS_MAX` operations is about half this size
+PLAN_BYTES_MAX = 1 << 30  # a plan with `config.table.OPERATIONS_MAX` operations is about half this size
 FAULT_PLAN_BYTES_MAX = 64 << 20
 
 _SEPARATORS = re.compile(r"[\s,:]*")

@@ -531,7 +531,7 @@ def read_adapted(path: Path, adapt: Callable[[Plan], Plan], *, allow_code: bool)
     plan = adapt(plan)
     is_stored_run = path.name == "plan.json" and any(path.parent.glob("history.jsonl*"))
     if is_stored_run:
-        require_runnable(plan.config)  # a program may have made this run with settings outside the limits
+        require_runnable(plan.config)  # a stored plan may have settings outside the limits
     else:
         validate(plan.config)
     # These checks import the user's code that the plan names. `named_by` forbids that unless it is allowed, and the

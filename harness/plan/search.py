@@ -36,9 +36,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from splitbrain.harness import systems, workloads
-from splitbrain.harness.config import OPERATIONS_MAX, Config, changed_settings
+from splitbrain.harness.config import Config, changed_settings
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.seeds import Streams, pick
+from splitbrain.harness.config.table import OPERATIONS_MAX
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.focus import BROAD, PERIOD, PERIODIC, ROUND, Focus
 from splitbrain.harness.process.platforms import require_unix

@@ -6,13 +6,15 @@ that digest also covered splitbrain's files with the adapter's base classes:
     stored by 0.9.0   digest(the user's web.py, adapters/http.py of 0.9.0, contract.py of 0.9.0, the server)
     stored today      digest(the user's web.py, the server)
 
-The first can still be checked. `released_code.json` has the digests that those files had in each release, so we can
-compute what that release would store for today's web.py and server. Later releases need no entry.
+The first can still be checked. `released_code.json` has each release's adapter classes and the digests of their files,
+so we can compute what that release would store for today's web.py and server, wherever those classes are today. Later
+releases need no entry.
 """
 
 from __future__ import annotations
 
 import functools
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -29,13 +31,42 @@ class Release(msgspec.Struct, frozen=True):
         version: the release number.
         source_sha256: of all its source, as in `Version.source_sha256`.
         raft_sha256: of the source of its Raft store.
-        files: the SHA-256 of each file with an adapter or a base class, by `own_name`.
+        files: the SHA-256 of each file with an adapter or a base class, by the last part of its path.
+        classes: for each such class, its file and then its base classes. A variant in the file of its base is left out.
     """
 
     version: str
     source_sha256: str
     raft_sha256: str
     files: dict[str, str]
+    classes: dict[str, tuple[str, ...]]
+
+    def files_of(self, adapter_class: type) -> list[Path | str]:
+        """Return the files of an adapter's classes, in the order in which this release looked up its methods.
+
+        A file of the tested code is a path, and one of the release is a key of `files`.
+        """
+
+        @functools.cache
+        def released(name: str) -> type:
+            file, *bases = self.classes[name]
+            return type(name, tuple(map(released, bases)), {"file": file})
+
+        @functools.cache
+        def stand_in(cls: type) -> type:
+            file = file_of(cls)
+            if file is not None and is_own(file):
+                if cls.__name__ in self.classes:
+                    return released(cls.__name__)
+                file = None
+            bases = tuple(stand_in(base) for base in cls.__bases__ if base is not object)
+            return type(cls.__name__, bases, {"file": file})
+
+        try:
+            lineage = stand_in(adapter_class).__mro__
+        except TypeError:  # that release could not have loaded an adapter with these bases
+            return []
+        return [file for cls in lineage if (file := vars(cls).get("file"))]
 
 
 @functools.cache
@@ -45,23 +76,22 @@ def releases() -> tuple[Release, ...]:
     return msgspec.json.decode(table.read_bytes(), type=tuple[Release, ...])
 
 
-def own_name(file: Path) -> str | None:
-    """Return the name of a file within splitbrain, such as `harness/systems/contract.py`; None for any other file."""
-    real_file = file.resolve()
-    for prefix, folder in _own_folders().items():
-        if real_file.is_relative_to(folder):
-            return prefix + real_file.relative_to(folder).as_posix()
-    return None
+def file_of(cls: type) -> Path | None:
+    """Return the file that defines a class; None for a built-in one."""
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+    return Path(file) if file else None
+
+
+def is_own(file: Path) -> bool:
+    """Whether a file is part of splitbrain."""
+    return any(map(file.resolve().is_relative_to, _own_folders()))
 
 
 @functools.cache
-def _own_folders() -> dict[str, Path]:
-    """Return the folders of splitbrain, each under the prefix of its files' names, such as "harness/"."""
+def _own_folders() -> list[Path]:
     root = Path(splitbrain.__file__).parent
     # In a checkout, the subpackages are links that lead out of the root.
-    folders = {f"{package}/": (root / package).resolve() for package in PACKAGES}
-    folders[""] = root.resolve()
-    return folders
+    return [root.resolve(), *((root / package).resolve() for package in PACKAGES)]
 
 
 def without_own_files(programs: Mapping[str, str]) -> dict[str, str]:

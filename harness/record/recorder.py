@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers import Op, encode_header, encode_op
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.linear.online import Online
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record.acceptances import Acceptances

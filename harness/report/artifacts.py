@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files
 from splitbrain.harness.run.execute import Execution
 
 
@@ -20,7 +20,7 @@ def present(execution: Execution) -> Execution:
     run_dir = execution.run_dir
     if (failure := execution.results.failure) is not None:
         execution = replace(execution, timeline=excerpt.read(run_dir, failure).section()).revise()
-    plot.save(run_dir, execution.results, run_dir / store.PLOT)
+    plot.save(run_dir, execution.results, run_dir / files.PLOT)
     trace.save(run_dir, execution.plan, execution.results)
     page.save(run_dir)
     return execution

@@ -16,7 +16,7 @@ from pathlib import Path
 from splitbrain.checkers.interpret.files import read_history
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import links, store
+from splitbrain.harness.record import files, links
 from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.report.axes import (
     FAIL_COLOUR,
@@ -174,10 +174,10 @@ def save(run_dir: Path, result: Results, file: Path) -> None:
     Raises:
         SetupError: the file cannot be written.
     """
-    picture = of_run(run_dir / store.HISTORY, result)
+    picture = of_run(run_dir / files.HISTORY, result)
     try:
         # Do not write through a link in a run directory. Any other name is the user's choice, such as /dev/stdout.
-        if file.name == store.PLOT:
+        if file.name == files.PLOT:
             links.detach(file)
         file.write_text(picture, encoding="utf-8")
     except OSError as error:

@@ -43,7 +43,7 @@ from splitbrain.harness.plan.components import Components
 from splitbrain.harness.plan.model import profile_in
 from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import node_events, store
+from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.check_kinds import CALIBRATION
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.recorder import Recorder
@@ -231,7 +231,7 @@ class _Calibration:
         self._adapter = adapter
         self._cluster = cluster
         self._recorder = Recorder(
-            self.run_dir / store.HISTORY, model=components.model_name, now_ns=cluster.now_ns
+            self.run_dir / files.HISTORY, model=components.model_name, now_ns=cluster.now_ns
         )
         self._faults: list[FaultRecord] = []
         self._ops = itertools.cycle(plan.ops)
@@ -269,7 +269,7 @@ class _Calibration:
         run_dir, cluster = self.run_dir, self._cluster
         try:
             with (
-                store.under_way(run_dir),
+                files.under_way(run_dir),
                 finished_afterwards(run_dir, cluster),
                 interruptible(cluster.interrupt),
             ):
@@ -288,7 +288,7 @@ class _Calibration:
         cluster, end_s = self._cluster, self._cluster.now_ns() / 1e9
         config = replace(self._plan.config, time_limit_s=round(end_s + 1))
         plan = replace(plans.draw(config), faults=tuple(fault.event for fault in self._faults))
-        store.save(self.run_dir, store.PLAN, plans.encode_for(plan, self.run_dir))
+        store.save(self.run_dir, files.PLAN, plans.encode_for(plan, self.run_dir))
         observed = cluster.observations()
         record = RunRecord(
             self._faults,

@@ -18,7 +18,8 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers import Budget, History, Model, Op, Verdict
-from splitbrain.checkers.judge.catalogue import CHECKERS, CheckerCall
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.checkers.linear import scans
 from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.harness.verdict.linearizable import judge_run

@@ -37,7 +37,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, store
 from splitbrain.harness.record.facts import FollowerWait, RunRecord
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.systems.base import Client, ClientOptions
@@ -112,7 +112,7 @@ def _measure(plan: Plan, fault: Fault) -> FollowerWait:
         run_dir = store.create(Path(directory), plan)
         cluster = make_cluster(plan, resolve(plan.config).system, run_dir)
         assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
-        with store.under_way(run_dir), interruptible(cluster.interrupt):
+        with files.under_way(run_dir), interruptible(cluster.interrupt):
             measurement = _Measurement(plan, cluster, fault)
             return FollowerWait(round(cluster.run(measurement.perform), 1), measurement.has_failed_reads)
 

@@ -7,21 +7,8 @@ A scenario is a function that takes a `Sim`, adds nodes and returns the test, an
     observer, capture, variables       record what explains a failing seed
 """
 
-from splitbrain.harness.scenario.context import Operation, Scenario, Sim, Test
-from splitbrain.harness.scenario.divergence import difference
-from splitbrain.harness.scenario.execute import ScenarioResult, length, raised, run
-
-Ran = ScenarioResult  # the released name
-
-__all__ = [
-    "Operation",
-    "Ran",
-    "Scenario",
-    "ScenarioResult",
-    "Sim",
-    "Test",
-    "difference",
-    "length",
-    "raised",
-    "run",
-]
+from splitbrain.harness.scenario.context import Scenario as Scenario
+from splitbrain.harness.scenario.context import Sim as Sim
+from splitbrain.harness.scenario.context import Test as Test
+from splitbrain.harness.scenario.execute import Ran as Ran
+from splitbrain.harness.scenario.execute import run as run

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from splitbrain.harness.scenario.checks import anomaly_of, summary_of
 from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.kernel.failures import DiskError
-from splitbrain.harness.sim.world import Crash
+from splitbrain.harness.sim.world.world import Crash
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.node_exits import Cause, NodeExit
 

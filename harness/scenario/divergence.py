@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.history import Op
-from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.variables import Change, WatchList
@@ -25,7 +25,7 @@ NONDETERMINISTIC = (
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the messages of exceptions; it does not affect the run
 
 #: Runs the scenario again, with this seed, these faults and this observer.
-Rerun = Callable[[int, FaultPlan, ScenarioObserver], ScenarioResult]
+Rerun = Callable[[int, FaultPlan, ScenarioObserver], Ran]
 
 
 class Divergence(NamedTuple):
@@ -35,7 +35,7 @@ class Divergence(NamedTuple):
     note: str
 
 
-def difference(first: ScenarioResult, second: ScenarioResult) -> str | None:
+def difference(first: Ran, second: Ran) -> str | None:
     """Describe the first difference between two runs of one seed; None if there is none."""
     for a, b in zip(first.ops, second.ops, strict=False):
         if a != b:
@@ -52,7 +52,7 @@ def difference(first: ScenarioResult, second: ScenarioResult) -> str | None:
 
 def first_divergence(
     changes: Sequence[Change],
-    failed: ScenarioResult,
+    failed: Ran,
     watched: WatchList,
     rerun: Rerun,
     on_time: Rerun | None = None,
@@ -117,7 +117,7 @@ def _compare(
     return None
 
 
-def _ending(run: ScenarioResult) -> str:
+def _ending(run: Ran) -> str:
     """Describe the length and the outcome of a run."""
     failure = f"({run.lines[0][:200]})" if run.lines else "without a failure"
     return f"after {len(run.ops)} lines and {run.sim_seconds:g} s, {failure}"

@@ -75,7 +75,7 @@ LENGTH_S_MIN = 0.01
 
 
 @dataclass(frozen=True, slots=True)
-class ScenarioResult(Judged):
+class Ran(Judged):
     """The verdict, history and injected faults of one seed. It is true only if it is valid.
 
     Attributes:
@@ -126,7 +126,7 @@ class ScenarioResult(Judged):
     def _reasons(self) -> list[str]:
         return [f"seed {self.seed} is {self.valid}", *self.lines]
 
-    def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
+    def with_checks(self, checks: Sequence[Check]) -> Ran:
         """Return a copy whose verdict and lines are derived from these checks."""
         valid = merged(checks)
         # Once a run has failed, a lack of operations or of faults is not worth reporting.
@@ -145,7 +145,7 @@ def run(  # noqa: PLR0913 - a released signature
     watcher: ScenarioObserver | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True, require_each: bool = False,
     crash_model: str = "strict", reseed: Reseed | None = None, strict: bool = False, fields: Sequence[str] = (),
-) -> ScenarioResult:  # fmt: skip
+) -> Ran:  # fmt: skip
     """Run and check one seed of a scenario.
 
     Args:
@@ -214,9 +214,7 @@ def run(  # noqa: PLR0913 - a released signature
     )
 
 
-def _with_faults(
-    result: ScenarioResult, kinds: Sequence[str], *, require_effect: bool, require_each: bool
-) -> ScenarioResult:
+def _with_faults(result: Ran, kinds: Sequence[str], *, require_effect: bool, require_each: bool) -> Ran:
     """Add the check `faults`: whether the requested kinds of fault were injected and had an effect."""
     injected = {kind_of(injection.event) for injection in result.injections}
     requested = kinds_in(map(parse, kinds))
@@ -242,7 +240,7 @@ def _with_faults(
 
 def _run_isolated(
     scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float, watcher: ScenarioObserver | None
-) -> ScenarioResult | None:
+) -> Ran | None:
     """Run the scenario; return None if it must be repeated because more global state must be isolated."""
     world = sim.world
     result, fixtures = None, fixtures_of(scenario)
@@ -285,9 +283,7 @@ def length(scenario: Scenario, arg: str | None = None) -> float:
     return max(LENGTH_S_MIN, float(f"{result.sim_seconds:.2g}"))
 
 
-def _run(
-    scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float, setup: Setup
-) -> ScenarioResult:
+def _run(scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float, setup: Setup) -> Ran:
     """Build and run the test in the isolated world, then collect its checks, notes and faults."""
     world, assertions = sim.world, sim.claims
     # A scenario that is a plain function (a factory of the test) runs user code now, so the standard library must be
@@ -380,7 +376,7 @@ def _run(
         Injection(fault.event, fault.description, fault.started_ns or 0, fault.stopped_ns)
         for fault in record.faults
     ]
-    return ScenarioResult(
+    return Ran(
         seed=world.streams.seed,
         valid="unknown",  # `with_checks` below sets this and `lines`
         lines=(),

@@ -23,7 +23,7 @@ from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.scenario.context import Scenario
-from splitbrain.harness.scenario.execute import ScenarioResult, run
+from splitbrain.harness.scenario.execute import Ran, run
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.sim.isolation.memory import expect_scenario
@@ -51,7 +51,7 @@ class ScenarioRunner:
         watcher: ScenarioObserver | None = None,
         delays: DelaySchedule | None = None,
         reseed: Reseed | None = None,
-    ) -> ScenarioResult:
+    ) -> Ran:
         """Run one seed; the programs' output is shown unless a watcher captures it."""
         settings = self.settings
         if delays is None and settings.late:
@@ -81,7 +81,7 @@ class ScenarioRunner:
         )
         return replace(result, late=settings.late)
 
-    def search(self, seed: int, events: FaultPlan | None, on_order: Callable[[int], None]) -> ScenarioResult:
+    def search(self, seed: int, events: FaultPlan | None, on_order: Callable[[int], None]) -> Ran:
         """Return the result of the first schedule that is not valid, or else of the schedule without delays.
 
         The verdict is unknown if CPU time runs out first. `on_order` is called with the number of schedules run so far.

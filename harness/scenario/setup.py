@@ -28,7 +28,8 @@ from splitbrain.harness.sim.isolation.memory import Memory
 from splitbrain.harness.sim.isolation.modules import file_of
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.patches.base import Active
-from splitbrain.harness.sim.world import TEST, World, silenced
+from splitbrain.harness.sim.world import TEST, World
+from splitbrain.harness.sim.world.world import silenced
 
 TARGETS_MAX = 10_000  # patched objects that are remembered
 TRIAL = "<trial>"  # the name of the host on which `run_trials` runs

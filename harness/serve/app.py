@@ -34,8 +34,8 @@ from splitbrain.harness.nightly import reports
 from splitbrain.harness.record import files, links
 from splitbrain.harness.record.legacy import upgraded
 from splitbrain.harness.record.results import Results, read_results
-from splitbrain.harness.report.page import POLICY as REPORT_POLICY
 from splitbrain.harness.report.page import page_of
+from splitbrain.harness.report.page.document import POLICY as REPORT_POLICY
 from splitbrain.harness.serve import history
 from splitbrain.harness.serve.site import NIGHTS_SHOWN, Run, Site
 from splitbrain.harness.serve.trends import charts

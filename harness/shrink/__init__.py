@@ -7,6 +7,6 @@
     faults_only    the pass for a test that drives a cluster
     attempt        runs a plan in memory and locates its violations
 
-Candidates come from delta debugging and `edits` (systematic), from `fault_window`, `burst`, `mutations` and
-`leader_churn` (random), from `counterexample` (the checker's evidence) and from `numbers` (Hypothesis).
+Candidates come from delta debugging and `edits` (systematic), from `mutations` and `leader_churn` (random),
+from `counterexample` (the checker's evidence) and from `numbers` (Hypothesis).
 """

@@ -2,8 +2,7 @@
 
 Hypothesis finds the smallest failing value of each number, and of pairs where one must grow for the other to shrink. So
 the plan is written as a list of numbers: the gaps between its steps in milliseconds, and the worker of each operation.
-That list is put into an in-memory example database, from which Hypothesis replays and shrinks it. Hypothesis is an
-optional dependency; without it the plan stays as it is.
+That list is put into an in-memory example database, from which Hypothesis replays and shrinks it.
 """
 
 from __future__ import annotations
@@ -12,19 +11,13 @@ import itertools
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+import hypothesis
+from hypothesis import strategies as st
+from hypothesis.database import InMemoryExampleDatabase, choices_to_bytes
 from msgspec.structs import replace
 
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.shrink import edits
-
-try:
-    import hypothesis
-    from hypothesis import strategies as st
-    from hypothesis.database import InMemoryExampleDatabase, choices_to_bytes
-except ImportError:  # an optional dependency
-    AVAILABLE = False
-else:
-    AVAILABLE = True
 
 SHRINKS_MAX = 2_000
 NUMBERS_MAX = 120  # a plan with more is not small yet
@@ -73,7 +66,7 @@ def shrink_numbers(plan: Plan, test: Callable[[Plan], bool]) -> None:
     """Search for smaller numbers. `test` returns whether a plan fails, and keeps the best one."""
     numbers = numbers_of(plan)
     count = len(numbers.gaps_ms) + len(numbers.workers)
-    if not AVAILABLE or not 0 < count <= NUMBERS_MAX:
+    if not 0 < count <= NUMBERS_MAX:
         return
     database = InMemoryExampleDatabase()
     # Append a spare 0: Hypothesis assumes that a stored example which matches its draws exactly is shrunk already.

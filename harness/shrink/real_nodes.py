@@ -24,7 +24,7 @@ from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.harness.config.seeds import MAX_SEED
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import node_events, store
+from splitbrain.harness.record import files, node_events
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.legacy import node_failures
 from splitbrain.harness.record.performed import read_performance
@@ -87,7 +87,7 @@ class FailingRun:
                 violation for violation in stored if violation.key is None or 0 <= violation.index < len(ops)
             ]
             like = like or results.failure
-        roles = NodeRoles(ops, node_events.read(run_dir / store.EVENTS) if run_dir else ())
+        roles = NodeRoles(ops, node_events.read(run_dir / files.EVENTS) if run_dir else ())
         violations = roles.with_role(violations, role)
         first = next((violation for violation in violations if like is None or violation.is_like(like)), None)
         if first is None:
@@ -146,7 +146,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             results, run_dir = attempt.execution.results, attempt.execution.run_dir
             if results.valid is True:
                 return None
-            ops = read_history(run_dir / store.HISTORY).lines
+            ops = read_history(run_dir / files.HISTORY).lines
             role = self.best_run.role
             run = FailingRun.find(
                 candidate, ops, results, self.best_run.violation, run_dir=run_dir, role=role

@@ -1,6 +1,6 @@
 """The shrink passes for a scenario (an asyncio test in the simulator): fewer faults, then shorter ones.
 
-The test chooses its own operations, so only its faults (`ScenarioResult.events`) can be changed. The seed stays.
+The test chooses its own operations, so only its faults (`Ran.events`) can be changed. The seed stays.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.shrink.driver import Budget, Shrinker
 from splitbrain.harness.verdict.signature import signature
@@ -19,19 +19,17 @@ RUNS_MAX = 300
 SHORTEST_MS = 10
 
 
-class FaultShrinker(Shrinker[FaultPlan, ScenarioResult]):
+class FaultShrinker(Shrinker[FaultPlan, Ran]):
     """Shrinks the faults of a failing run within `seconds` of CPU time; `rerun` runs its seed with other faults."""
 
-    best_run: ScenarioResult
+    best_run: Ran
 
-    def __init__(
-        self, failed: ScenarioResult, rerun: Callable[[FaultPlan], ScenarioResult], seconds: float
-    ) -> None:
+    def __init__(self, failed: Ran, rerun: Callable[[FaultPlan], Ran], seconds: float) -> None:
         super().__init__(failed.events, Budget(seconds, RUNS_MAX, time.process_time))
         self._rerun = rerun
         self.record(failed.events, failed)
 
-    def reproduce(self, candidate: FaultPlan) -> ScenarioResult | None:
+    def reproduce(self, candidate: FaultPlan) -> Ran | None:
         """Run the seed with these faults; return the run if it has the same verdict and failure signature."""
         run, best = self._rerun(candidate), self.best_run
         return (

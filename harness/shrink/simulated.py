@@ -7,10 +7,9 @@ second to milliseconds, so the passes that save the most time come first:
 
     1. Cut off what is planned after the violation. This is repeated after each success.
     2. Cut off the start, or keep a few turns of a leader churn (`leader_churn`).
-    3. Draw hundreds of plans that are small from the start (`fault_window`, `burst`).
-    4. Run the systematic passes of `_systematic_passes`, mostly delta debugging.
-    5. While the plan is still large, try random `mutations`; then go back to 4.
-    6. Let Hypothesis reduce the remaining `numbers`.
+    3. Run the systematic passes of `_systematic_passes`, mostly delta debugging.
+    4. While the plan is still large, try random `mutations`; then go back to 3.
+    5. Let Hypothesis reduce the remaining `numbers`.
 
 A candidate succeeds if it shows the same anomaly of the same check; the key and the operation may change. The seed is
 kept, and the random passes draw from its streams, so the same plan and number of attempts give the same result.
@@ -41,9 +40,7 @@ from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Attempt, try_candidate
-from splitbrain.harness.shrink.burst import burst
 from splitbrain.harness.shrink.driver import Budget, BudgetSpent, Shrinker, Shrunk, Step
-from splitbrain.harness.shrink.fault_window import fault_window
 from splitbrain.harness.shrink.leader_churn import fewer_turns, turns_of
 from splitbrain.harness.shrink.mutations import mutate
 from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
@@ -61,12 +58,8 @@ REGISTER_OPS = ("read", "write", "cas")  # their keys and values can be renamed 
 KEEP_MIN, KEEP_MAX = 0.5, 0.95  # the fraction of a plan that a mutation keeps
 MUTATIONS_PER_LEVEL = 12  # after each batch of this many mutations, that fraction grows
 MUTATIONS_MAX, LAST_MUTATIONS = 100_000, 80  # candidates of `_halvings` and of `_last_mutations`
-SMALL_PLANS_MAX, SETTINGS_DRAWS, CHURN_DRAWS = 2_000, 40, 300  # candidates of the other random passes
-# The fractions of the budget for the first and the second call of `_small_plans`, and for `_leader_churn`.
-SMALL_PLANS_SHARE, SMALL_PLANS_SHARE_LATER, CHURN_SHARE = 0.15, 0.35, 0.4
-BURST_PROBABILITY = 0.5  # the other small plans are fault windows
-LOW_LIMITS_PROBABILITY = 0.8  # a small plan has too few operations to reach the higher limits of the system
-ALL_LIMITS_PROBABILITY = 0.3  # that limits at their defaults are lowered too
+SETTINGS_DRAWS, CHURN_DRAWS = 40, 300  # candidates of the other random passes
+CHURN_SHARE = 0.4  # the fraction of the budget for `_leader_churn`
 
 
 class Complexity(NamedTuple):
@@ -137,7 +130,6 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         self._origin = origin
         self._target, self._wanted = target, wanted
         self._role: Role | None = None  # of the node that answered
-        self._original_violations: tuple[Failure, ...] = ()
         self._misses = 0
 
     def reproduce(self, candidate: Plan) -> Attempt | None:
@@ -175,10 +167,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self._leader_churn()
         else:
             self._run_pass(self._start)
-            self._small_plans(SMALL_PLANS_SHARE)
         self._systematic_passes()
-        if _is_large(self.best):
-            self._small_plans(SMALL_PLANS_SHARE_LATER)
         halvings = self._halvings()
         for _ in range(ROUNDS_MAX):
             # Mutate until the plan is small, or the mutations are used up.
@@ -208,7 +197,6 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         run = first.with_only(self._target) if self._target is not None else None
         if run is None:
             return False
-        self._original_violations = run.violations
         self._role = NodeRoles(run.ops, run.node_events).of_failure(run.violations[0])
         self.record(self.best, run)
         if run.violations[0].what != LIVENESS:
@@ -244,25 +232,6 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             if len(candidate.faults) < len(self.best.faults) and self.consider(candidate):
                 self._run_pass(self._untriggered_faults)
 
-    def _small_plans(self, share: float) -> None:
-        """Draw small plans until one fails, or this share of the budget is spent."""
-        spent_max = self.spent() + share
-        rng = self._stream(f"moments/{self.attempts}")
-        for _ in range(SMALL_PLANS_MAX):
-            self._begin_stage("small plan")
-            if self.spent() > spent_max or self._small_plan(rng):
-                return
-
-    def _small_plan(self, rng: random.Random) -> bool:
-        """Draw one small plan from the origin; return whether it has fewer excess steps than `best`, and fails."""
-        if rng.random() < BURST_PROBABILITY:
-            candidate = burst(self._origin, rng)
-        else:
-            candidate = fault_window(self._origin, self._original_violations, rng)
-        if rng.random() < LOW_LIMITS_PROBABILITY:
-            candidate = edits.lowest_limits(candidate, everywhere=rng.random() < ALL_LIMITS_PROBABILITY)
-        return _excess_steps(candidate) < _excess_steps(self.best) and self.consider(candidate)
-
     def _halvings(self) -> Iterator[bool]:
         """Mutate the plan, and yield True each time that it has halved or become small.
 
@@ -275,12 +244,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self._begin_stage("mutation")
             if number % MUTATIONS_PER_LEVEL == MUTATIONS_PER_LEVEL - 1:
                 kept_fraction = min(KEEP_MAX, kept_fraction + 0.05)
-            if number % 3 == 2:  # every third candidate is a small plan instead of a mutation
-                succeeded = self._small_plan(rng)
-            else:
-                candidate = mutate(self.best, rng, kept_fraction)
-                succeeded = candidate is not None and self.consider(candidate)
-            if succeeded:
+            candidate = mutate(self.best, rng, kept_fraction)
+            if candidate is not None and self.consider(candidate):
                 kept_fraction = max(KEEP_MIN, kept_fraction - 0.15)
                 if edits.size(self.best) <= size_at_last_yield // 2 or not _is_large(self.best):
                     yield True
@@ -474,12 +439,7 @@ def _complexity(plan: Plan) -> Complexity:
 
 
 def _is_large(plan: Plan) -> bool:
-    return _excess_steps(plan) > 0
-
-
-def _excess_steps(plan: Plan) -> int:
-    """Return how many steps a plan has beyond the size that is easy to read."""
-    return max(0, len(plan.ops) + len(plan.final) - SMALL_OPS) + max(0, len(plan.faults) - SMALL_FAULTS)
+    return len(plan.ops) + len(plan.final) > SMALL_OPS or len(plan.faults) > SMALL_FAULTS
 
 
 def _identity(op: PlannedOp) -> str:

@@ -62,7 +62,6 @@ from splitbrain.harness.subjects.base import (
     with_digest,
 )
 from splitbrain.harness.subjects.circumstances import with_circumstances
-from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
@@ -356,14 +355,11 @@ def _with_kinds(result: Result, task: Task) -> Result:
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:
-    """Run a plan in memory, and collect the cluster states that it covers; a failure is run again to store it."""
-    observer = Observer()
+    """Run a plan in memory; a failure is run again to store it."""
 
     def prepare(cluster: Cluster) -> None:
         if not task.monitors_invariants:
             cluster.watch_nothing()
-        else:
-            observer.attach(cluster)
 
     run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s, online=online_check(plan))
     checks, ops, record = run.checks(), run.recorder.ops, run.record
@@ -381,7 +377,6 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
         faults=sum(fault.started_ns is not None for fault in record.faults),
         sim_seconds=record.end_ns / 1e9,
         recovered_ms=None if recovered_ns is None else round(recovered_ns / 1e6, 3),
-        features=observer.features(ops),
     )
     if result.is_failure:
         result = with_circumstances(result, checks, failures_of(checks, ops, record), ops, record.events)

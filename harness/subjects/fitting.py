@@ -27,11 +27,11 @@ from msgspec.structs import replace
 
 from splitbrain.harness import clusters, workloads
 from splitbrain.harness import plan as plans
-from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
+from splitbrain.harness.config import DEFAULT_FAULTS, Config
 from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.config.flags import FITTED
 from splitbrain.harness.config.requirements import fault_kinds, waives_failover
-from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.config.table import OPERATIONS_MAX, SETTINGS
 from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.model import has_leader, layout_of, profile_of

@@ -21,7 +21,7 @@ from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
-from splitbrain.harness.scenario import Scenario, ScenarioResult
+from splitbrain.harness.scenario import Ran, Scenario
 from splitbrain.harness.scenario.divergence import NONDETERMINISTIC, difference
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
@@ -70,7 +70,7 @@ class ScenarioSubject:
         self.is_debugged = False
         self.warning = ""
         self.on_order: Callable[[int], None] = lambda _: None
-        self.last: ScenarioResult | None = None
+        self.last: Ran | None = None
 
     @classmethod
     def load(cls, test: str) -> Self:
@@ -111,7 +111,7 @@ class ScenarioSubject:
         except SetupError as error:
             return replace(result, evidence=(*result.evidence, f"the run is not stored: {error}"))
 
-    def _with_determinism_check(self, config: Config, first: ScenarioResult) -> ScenarioResult:
+    def _with_determinism_check(self, config: Config, first: Ran) -> Ran:
         """Run the seed again; if the runs diverge, add a check that makes the result unknown."""
         if first.orders > 1:  # a search over event orders has already repeated the seed
             return first
@@ -168,7 +168,7 @@ class ScenarioSubject:
 
     def simulate(
         self, config: Config, seed: int, events: FaultPlan | None = None, *, is_quiet: bool = True
-    ) -> ScenarioResult:
+    ) -> Ran:
         """Run one seed, or search its event orders if the configuration asks for that."""
         runner = ScenarioRunner(self.function, config)
         # Given `late` events select one event order, so there is nothing to search.
@@ -176,7 +176,7 @@ class ScenarioSubject:
             return runner.search(seed, events, self.on_order)
         return runner.run(seed, events, ScenarioObserver() if is_quiet else None)
 
-    def explain(self, config: Config, ran: ScenarioResult, *, shrink_s: float = 0.0) -> ExplainedRun:
+    def explain(self, config: Config, ran: Ran, *, shrink_s: float = 0.0) -> ExplainedRun:
         """Shrink the faults of a run for up to `shrink_s` of CPU time, and record its timeline."""
         return explain(ScenarioRunner(self.function, config), ran, watch=self.watch, shrink_s=shrink_s)
 

@@ -15,7 +15,7 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.report.timeline.scenario import events_of, failure_location
 from splitbrain.harness.report.timeline.text import render
 from splitbrain.harness.scenario.divergence import NONDETERMINISTIC, difference, first_divergence
-from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.runner import ScenarioRunner
@@ -40,11 +40,11 @@ class ExplainedRun:
         search: the statistics of shrinking; None if the run cannot be repeated.
     """
 
-    ran: ScenarioResult
+    ran: Ran
     source_lines: tuple[str, ...]
     story: tuple[str, ...]
     note: str
-    search: Shrunk[FaultPlan, ScenarioResult] | None = None
+    search: Shrunk[FaultPlan, Ran] | None = None
 
     def lines(self) -> list[str]:
         """Return the whole explanation: the reason, the source lines, the timeline and the notes."""
@@ -65,7 +65,7 @@ class ExplainedRun:
 
 
 def explain(
-    runner: ScenarioRunner, failed: ScenarioResult, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S
+    runner: ScenarioRunner, failed: Ran, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S
 ) -> ExplainedRun:
     """Explain a run.
 
@@ -79,7 +79,7 @@ def explain(
         return ExplainedRun(failed, (), (), "")
     runner = _with_settings(runner, late=failed.late, require_effect=runner.config.require_effect)
 
-    def rerun(events: FaultPlan, observer: ScenarioObserver | None = None) -> ScenarioResult:
+    def rerun(events: FaultPlan, observer: ScenarioObserver | None = None) -> Ran:
         return replace(runner.run(failed.seed, events, observer or ScenarioObserver()), orders=failed.orders)
 
     # Shrinking needs a run that repeats exactly.

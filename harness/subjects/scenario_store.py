@@ -11,10 +11,11 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.model import PLAN_VERSION
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.execute import Execution, seal
-from splitbrain.harness.scenario import ScenarioResult
+from splitbrain.harness.scenario import Ran
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.subjects.scenario_failure import ExplainedRun
@@ -23,7 +24,7 @@ from splitbrain.nemesis.plan import schedule
 DIGEST_CHARS = 8  # of the digest in a run directory's name
 
 
-def plan_of(config: Config, seed: int, finished_run: ScenarioResult | None = None) -> Plan:
+def plan_of(config: Config, seed: int, finished_run: Ran | None = None) -> Plan:
     """Return the plan of a seed. If `finished_run` is given, return a plan that repeats that run.
 
     That plan lists the run's nodes, its faults, and the events that a search over event orders delayed (`late`).
@@ -41,7 +42,7 @@ def plan_of(config: Config, seed: int, finished_run: ScenarioResult | None = Non
             config = replace(config, require_effect=False)
     # A scenario issues its own operations, so the plan lists none.
     return Plan(
-        version=plans.PLAN_VERSION,
+        version=PLAN_VERSION,
         seed=seed,
         config=config,
         nodes=nodes,
@@ -72,7 +73,7 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
     """
     finished_run = failure.ran
     plan = plan_of(config, finished_run.seed, finished_run)
-    with store.under_way(run_dir):
+    with files.under_way(run_dir):
         store.save(run_dir, files.PLAN, plans.encode_for(plan, run_dir))
         store.save(run_dir, files.STORY, failure.text())
         if faults := finished_run.events:

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.strength import WeakPassWarning
 from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.config.requirements import for_single_run
 from splitbrain.harness.config.resolve import resolve_object
-from splitbrain.harness.config.validation import mistakes
+from splitbrain.harness.config.validation import mistakes, validate
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.record import store
@@ -25,7 +25,6 @@ from splitbrain.harness.run.execute import CrashInMeasurementError
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects.default_keywords import with_workable_keywords
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict.checks import weak_passes
 
@@ -36,10 +35,16 @@ def draw_plan(config: Config, seed: int | None = None) -> Plan:
     No cluster is started, so faults are fitted only to recovery times that the adapter or the configuration gives.
 
     Raises:
-        ConfigError: the system, the workload or a kind of fault is unknown.
+        ConfigError: the system, the workload or a kind of fault is unknown, or a setting is outside its limits.
     """
     begin_command()
-    return prepare(with_workable_keywords(resolve_object(config), "draft"), "draft").plan(seed)
+    return prepare(_validated(config), "draft").plan(seed)
+
+
+def _validated(config: Config) -> Resolved:
+    resolved = resolve_object(config)
+    validate(resolved.config)
+    return resolved
 
 
 def validate_plan(plan: Plan) -> Plan:
@@ -51,8 +56,6 @@ def validate_plan(plan: Plan) -> Plan:
 def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: Any = None) -> Run:
     """Run a test against a cluster under faults, check the recorded history, and return the result.
 
-    A setting that the command line would reject gets a `UserWarning` before the run, if a run is possible with it.
-
     Args:
         test: a plan, or a configuration from which to generate one.
         store_in: the directory in which to create the run directory; by default `Config.store`.
@@ -62,19 +65,19 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
         SplitbrainError: the test is invalid (`ConfigError`), or there is a problem with the environment (`SetupError`).
     """
     begin_command()
-    resolved = resolve_object(test if isinstance(test, Config) else test.config)
-    for mistake in mistakes(resolved.config):
-        warnings.warn(str(mistake), stacklevel=2)
     choices = None
     if isinstance(test, Config):
         try:
-            prepared = prepare(with_workable_keywords(resolved, "run"), "run")
+            prepared = prepare(_validated(test), "run")
         except CrashInMeasurementError as crash:
             return run_of(crash.execution.results, crash.execution.run_dir)
         test = prepared.plan()
         choices = prepared.choices(test.seed)
-    elif generator is None:
-        plans.check_operations(test, "the plan")  # `read_plan` cannot do so for user-defined code
+    else:
+        for mistake in mistakes(resolve_object(test.config).config):
+            warnings.warn(str(mistake), stacklevel=2)
+        if generator is None:
+            plans.check_operations(test, "the plan")  # `read_plan` cannot do so for user-defined code
     plan = validate_plan(test)
     run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
     subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers import Model, Op
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.plugins.user_checker import is_malfunction, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.harness.config import Config

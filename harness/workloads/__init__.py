@@ -16,10 +16,11 @@ from typing import Any
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.judge.catalogue import run_checker
+from splitbrain.checkers.plugins.own_code import is_place
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.credentials.references import resolve
-from splitbrain.harness.config.own_code import MAELSTROM, is_place, made
+from splitbrain.harness.config.own_code import MAELSTROM, made
 from splitbrain.harness.errors import TYPE_NAMES, ConfigError, unknown_name
 from splitbrain.harness.workloads.base import Option, Workload, defaults_of
 from splitbrain.harness.workloads.collections import QUEUE, SET, SET_FULL, TOTAL_QUEUE

@@ -16,10 +16,11 @@ from collections.abc import Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below
-from splitbrain.harness.generators import ask, each_thread
+from splitbrain.harness.generators.base import ask
+from splitbrain.harness.generators.threads import each_thread
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings, own_key
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.workloads.register import RegisterWorkload

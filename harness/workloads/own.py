@@ -26,7 +26,7 @@ import random
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError

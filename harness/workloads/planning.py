@@ -21,8 +21,10 @@ from typing import Any
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between
-from splitbrain.harness.generators import Context, Event, clients, simulate, stagger
-from splitbrain.harness.generators.base import Kind
+from splitbrain.harness.generators.base import Context, Event, Kind
+from splitbrain.harness.generators.simulate import simulate
+from splitbrain.harness.generators.threads import clients
+from splitbrain.harness.generators.timing import stagger
 from splitbrain.harness.workloads.base import OpTuple
 
 LATENCY_US = 5_000  # the minimum latency of the ideal cluster; the maximum is three times as long

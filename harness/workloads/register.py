@@ -26,8 +26,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import SCAN
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import SCAN, CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between, pick
 from splitbrain.harness.workloads import deletes, early_keys

@@ -18,11 +18,8 @@ For example, an image has the entry point `/app/db` and the default command `--h
 
 from __future__ import annotations
 
-import contextlib
-import ctypes
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -39,14 +36,7 @@ IMAGE_CONFIG = ROOT / "image.json"  # the `Config` of `docker image inspect`
 #: A command that starts with one of these is never replaced by the image's entry point.
 INTERPRETERS = ("sh", "bash", "env", "python3", "java")
 LOADER_TIMEOUT_S = 30
-#: If the launcher's working directory has this file, the programs run as the user and group `ORDINARY_ID`.
-NOT_AS_ROOT = "not-as-root"
-ORDINARY_ID = 10001
-PR_SET_DUMPABLE = 4
 _PASSWD = Path("/etc/passwd")
-_SCRIPT_BYTES_MAX = 1 << 20
-#: python3 as an interpreter or as a command of the shell.
-_CALLS_PYTHON = re.compile(r"(?:^|[;&|(]|\bexec |\benv |^#!) *(?:/usr/bin/)?python3(?:\s|$)", re.MULTILINE)
 
 
 def tool(name: str) -> list[str]:
@@ -125,28 +115,15 @@ def is_installed(program: str, order: Order, is_file: Callable[[str], bool]) -> 
 def inspect(orders: Sequence[Order]) -> dict[str, Any]:
     """Return the image's users, the missing programs, whether one bypasses libc, and why each shim cannot be loaded."""
     program_paths: dict[str, str | None] = {}  # None for a program that is missing
-    words: list[str] = []  # of all commands
     for order in orders:
         for command in (*order.prepare, *order.commands):
-            words += command
             program = command[0]
             if "/" in program and Path(order.directory, program).is_relative_to(order.directory):
                 continue  # a program inside the node's directory is created later
             program_paths[program] = shutil.which(program, path=order.search_path())
     found_paths = [path for path in program_paths.values() if path]
 
-    # Collect all text that might call python3: the arguments, the scripts that they name, and the orders' files.
-    texts = list(words)
-    for name in {*words, *found_paths}:
-        texts.append(_script_in(name))
-    for order in orders:
-        texts += order.files.values()
-    lacks_python = False
-    if any(_CALLS_PYTHON.search(text) for text in texts):
-        lacks_python = not shutil.which("python3", path=orders[0].search_path())
-
     return {
-        "lacks_python": lacks_python,
         "users": [line.partition(":")[0] for line in _read_passwd().splitlines()],
         "missing": [name for name, path in program_paths.items() if path is None],
         "bypasses_libc": _any_bypasses_libc(found_paths, orders),
@@ -170,33 +147,8 @@ def _any_bypasses_libc(program_paths: Sequence[str], orders: Sequence[Order]) ->
     return False
 
 
-def _script_in(name: str) -> str:
-    """Return the text of a script; "" if the name is not that of one."""
-    with contextlib.suppress(OSError, ValueError):
-        if Path(name).is_file():
-            with Path(name).open(encoding="utf-8", errors="replace") as file:
-                return f"#!{file.read(_SCRIPT_BYTES_MAX)}" if file.read(2) == "#!" else ""
-    return ""
-
-
 def _read_passwd() -> str:
     return _PASSWD.read_text(encoding="utf-8", errors="replace") if os.access(_PASSWD, os.R_OK) else ""
-
-
-def _give_up_root(home: str) -> None:
-    """Become an ordinary user, who has a name and owns the data and the output."""
-    if f":{ORDINARY_ID}:" not in (accounts := _read_passwd()):
-        _PASSWD.write_text(
-            f"splitbrain:x:{ORDINARY_ID}:{ORDINARY_ID}::{home}:/bin/sh\n{accounts}", encoding="utf-8"
-        )
-    for owned in (home, sys.stdout.fileno(), sys.stderr.fileno()):
-        os.chown(owned, ORDINARY_ID, ORDINARY_ID)
-    os.setgroups([])
-    os.setgid(ORDINARY_ID)
-    os.setuid(ORDINARY_ID)
-    # setuid has made this process untraceable, but the tracer for clock faults must be able to attach to it.
-    ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)
-    os.environ["HOME"] = home
 
 
 def _load_error(library: Path) -> str:
@@ -216,10 +168,7 @@ def main() -> int:
     """Run or inspect the orders of the command line."""
     image = json.loads(IMAGE_CONFIG.read_bytes())
     if sys.argv[1] != "--inspect":
-        order = in_image(programs.order_of(sys.argv[-1]), image)
-        if Path(NOT_AS_ROOT).exists():
-            _give_up_root(order.directory)
-        return programs.run(order)
+        return programs.run(in_image(programs.order_of(sys.argv[-1]), image))
     json.dump(inspect([in_image(programs.order_of(word), image) for word in sys.argv[2:]]), sys.stdout)
     return 0
 

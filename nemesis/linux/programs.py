@@ -45,7 +45,6 @@ ENTRY_POINT = "<entry point>"
 PREPARED = ".splitbrain-prepared"  # the marker file of rule 1
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
-RETRYING = "has failed, and is tried again"  # logged for a `prepare` command; the harness looks for this text
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 CLONE_NEWUSER = 0x10000000
@@ -217,7 +216,7 @@ def _prepare(order: Order) -> None:
                 sys.exit(
                     f"{' '.join(command)} still fails after {PREPARE_TIMEOUT_S:g} s, with exit code {code}"
                 )
-            sys.stderr.write(f"{command[0]} {RETRYING}\n")
+            sys.stderr.write(f"{command[0]} has failed, and is tried again\n")
             time.sleep(RETRY_PAUSE_S)
     # Sync the marker last, so that it cannot survive a power loss without the files.
     if DISK_VARIABLE in os.environ:

@@ -17,7 +17,7 @@ from splitbrain.harness.plan import draw
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, store
 from splitbrain.harness.record.ending import Ending, Reason
 from splitbrain.harness.record.facts import DiskLoss, FaultRecord, LogMatch, Recovery, RunRecord, SilentNode
 from splitbrain.harness.record.node_events import NodeEvent
@@ -195,7 +195,7 @@ def _plan(case):
 def _history(case, plan, run_dir):
     now_ns = 0
     recorder = Recorder(
-        run_dir / store.HISTORY, model="register", now_ns=lambda: now_ns, online=execute.online_check(plan)
+        run_dir / files.HISTORY, model="register", now_ns=lambda: now_ns, online=execute.online_check(plan)
     )
     stored = None
     for step in range(2 * int(plan.config.time_limit_s)):

@@ -79,7 +79,7 @@ def test_a_failure_under_user_defined_faults_replays_and_shrinks_to_the_guilty_o
     faults = ("--fault", "compact", "--fault", "checkpoint", "--system-option", "drops_keys=true")
     _, results = run(tmp_path, f"{STORE}:Maintained", *QUICK, *faults)
     assert splitbrain("replay", results["run_dir"]).returncode == 1
-    done = splitbrain("shrink", results["run_dir"], "--budget-s", "90", "--json")
+    done = splitbrain("shrink", results["run_dir"], "--budget", "90", "--json")
     shrunk = json.loads((Path(json.loads(done.stdout.splitlines()[-1])["run_dir"]) / "plan.json").read_text())
     assert [event["fault"]["name"] for event in shrunk["faults"]] == ["compact"]
 

@@ -33,7 +33,6 @@ from tests.system.verdicts import demand_valid, one_after_another, wait_for_answ
 from tests.tiers import cases
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
 
 IMAGE = "splitbrain-test-sshd"
 NODES = ("n1", "n2", "n3")

@@ -1,12 +1,11 @@
 """How a server is started on each cluster, and that none of its output is lost."""
 
 import json
-import os
 import shutil
 
 import pytest
 
-from splitbrain.harness.clusters.docker import images, tags
+from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.record.log_limit import LOG_BYTES_MAX
 from tests.support import defective_store
 from tests.tiers import cases
@@ -39,12 +38,15 @@ class WithPidFile(Db):
 
 class AsStranger(Db):
     user = "stranger"
+
+class AsNobody(Db):
+    user = "nobody"
 """
 #: The panic is followed by more lines than the engine keeps.
 FLOOD = (
     "yes `printf %0999d 0` | head -9000; echo 'panic: early'; yes `printf %0599d 0` | head -230000; echo last"
 )
-REFUSAL = "[ `whoami` = splitbrain ] || { echo 'panic: not as root' > /dev/stderr; exit 1; }"
+REFUSAL = "[ `whoami` != root ] || { echo 'panic: not as root' > /dev/stderr; exit 1; }"
 
 
 @pytest.fixture
@@ -109,32 +111,25 @@ def test_an_early_panic_is_found_and_kept(run, tmp_path, cluster):
 
 
 @pytest.mark.usefixtures("engine")
+@pytest.mark.parametrize(("adapter", "user"), [("Db", "root"), ("AsNobody", "nobody")])
+def test_an_image_runs_as_root_unless_the_adapter_names_a_user(run, adapter, user):
+    options = ("--system", f"db.py:{adapter}", "--system-option", "before=echo I am `whoami`")
+    done, log = run("docker", "--image", images.BASE, *options)
+    assert done.returncode == 0
+    assert f"I am {user}" in log.splitlines()
+
+
+@pytest.mark.usefixtures("engine", "run")
 @pytest.mark.parametrize(
-    ("options", "is_root"),
+    ("options", "message"),
     [
-        (("--system-option", "before=echo running as root; touch /etc/mine || exit 1"), True),
-        (("--system-option", f"before={REFUSAL}"), False),
-        pytest.param(("--system-option", f"setup={REFUSAL}"), False, marks=pytest.mark.long),
-        pytest.param(
-            ("--system", "db.py:AsStranger", "--system-option", f"before={REFUSAL}"),
-            False,
-            marks=pytest.mark.long,
-        ),
+        (("--system", "db.py:AsStranger"), "the user stranger, which the image"),
+        (("--system", "db.py:Db", "--system-option", f"before={REFUSAL}"), "panic: not as root"),
     ],
 )
-def test_an_image_runs_as_root_unless_the_server_refuses(run, options, is_root):
-    done, _ = run("docker", "--image", images.BASE, *options)
-    assert (done.returncode, "run as user 10001" in done.stderr) == (0, not is_root)
-
-
-@pytest.mark.long
-def test_an_image_gets_the_python_that_its_adapter_needs(run, engine, tmp_path):
-    (tmp_path / "Dockerfile").write_text(f"FROM {images.BASE}\nRUN apt-get remove -y python3-minimal\n")
-    name = f"splitbrain-test-no-python:{os.getpid()}"
-    image, _ = engine.images.build(path=str(tmp_path), tag=name, rm=True)
-    try:
-        done, _ = run("docker", "--image", name)
-        engine.images.remove(f"splitbrain-system:python-{image.id[-tags.TAG_LENGTH :]}")
-    finally:
-        engine.images.remove(name)
-    assert (done.returncode, "python3 was added" in done.stderr) == (0, True)
+def test_no_user_is_made_up_for_an_image(cli, tmp_path, options, message):
+    done = cli(
+        "run", "--cluster", "docker", "--image", images.BASE, "--fault", "none", *options, cwd=tmp_path
+    )
+    assert done.returncode in (254, 255)
+    assert message in " ".join(done.stderr.split())

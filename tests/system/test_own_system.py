@@ -86,7 +86,7 @@ def test_default_settings_catch_each_defect(run, tmp_path, defect):
 def test_each_kind_of_failure_is_replayed_and_shrunk(run, cli, tmp_path, defect):
     _, results = run(defect, "--fault-plan", "kill.json", "--recovery", "0", "--time-limit", "6")
     assert cli("replay", results["run_dir"], "--tries", "1", cwd=tmp_path).returncode == 1
-    done = cli("shrink", results["run_dir"], "--budget-s", "15", "--json", cwd=tmp_path)
+    done = cli("shrink", results["run_dir"], "--budget", "15", "--json", cwd=tmp_path)
     shrunk = json.loads(done.stdout.splitlines()[-1])
     run_dir = tmp_path / Path(shrunk["run_dir"])
     plan = splitbrain.read_plan(run_dir / "plan.json")

@@ -20,7 +20,7 @@ from splitbrain.harness.systems import by_name
 from splitbrain.harness.verdict import judge
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
-from tests.support.comparison.versions import RELEASES, MissingCommit, source_of
+from tests.support.comparison.versions import RELEASE, MissingCommit, source_of
 from tests.support.raft_processes import Processes, running
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
@@ -177,7 +177,7 @@ def test_five_times_kill_9_of_the_leader_under_load(tmp_path, capsys):
 def test_the_last_release_is_upgraded_node_by_node_under_load(tmp_path):
     """Snapshots are so frequent that each upgraded node needs one."""
     try:
-        source = source_of(RELEASES[-1])
+        source = source_of(RELEASE)
     except MissingCommit as error:
         pytest.skip(str(error))
     in_release = ["env", f"--chdir={source}"]

@@ -42,20 +42,8 @@ from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
 from splitbrain.checkers.linear.explain.context import from_initial_state, with_context
 from splitbrain.checkers.linear.explain.impossibility import ImpossibilityCheck, failed_search
-from splitbrain.checkers.linear.explain.proofs import completed_proof
 from splitbrain.checkers.linear.explain.reasons import reasons_for, summary_of
-from splitbrain.checkers.linear.explain.text import (
-    LINES_MAX,
-    VALUE_CHARS,
-    box_of,
-    call_text,
-    seen_value,
-    stale_arrows,
-    stale_lines,
-    stale_summary,
-    table,
-    with_revision_text,
-)
+from splitbrain.checkers.linear.explain.text import LINES_MAX, VALUE_CHARS, box_of, table
 from splitbrain.checkers.linear.explain.weakening import first_impossible
 from splitbrain.checkers.linear.explain.windows import Window, core_of, find_window
 from splitbrain.checkers.linear.problem import (
@@ -68,24 +56,6 @@ from splitbrain.checkers.models.descriptions import state_text
 from splitbrain.checkers.models.effects import State
 from splitbrain.checkers.verdict.figures import Arrow, Figure
 from splitbrain.checkers.verdict.words import counted
-
-__all__ = [
-    "LINES_MAX",
-    "TABLE_HEADINGS",
-    "Explanation",
-    "call_text",
-    "completed_proof",
-    "explain",
-    "explain_clash",
-    "explain_part",
-    "explain_with_reason",
-    "failed_search",
-    "seen_value",
-    "stale_arrows",
-    "stale_lines",
-    "stale_summary",
-    "with_revision_text",
-]
 
 _SEARCHED_MAX = 4_000  # `explain_clash` cuts a history of more operations down before it searches
 _EASY_CONFIGURATIONS = 4_000  # and also one whose search needs more than these

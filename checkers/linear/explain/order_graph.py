@@ -21,7 +21,8 @@ from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from splitbrain._networkx import core as nx
+import networkx as nx
+
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.models import Model, RegisterCode, register_code

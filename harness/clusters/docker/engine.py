@@ -12,17 +12,16 @@ import io
 import os
 import re
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
 import tarfile
 import threading
-import traceback
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 from typing import TypeAlias, TypeVar
 
+import paramiko
 import requests
 import urllib3.exceptions
 from docker.errors import DockerException, StreamParseError, TLSParameterError
@@ -44,10 +43,10 @@ CONNECTIONS_MAX = 64  # each log that is being followed holds one
 CAUSES_MAX = 10  # how far a chain of exceptions is followed
 
 #: The errors that can only have come from a call of the SDK, which passes on those of its transports. For `ssh://`
-#: engines it uses paramiko, which is optional; if that is installed, importing the SDK has put it into `sys.modules`.
+#: engines it uses paramiko.
 _SDK_ERRORS: tuple[type[Exception], ...] = (
     DockerException, StreamParseError, requests.RequestException, http.client.HTTPException,
-    urllib3.exceptions.HTTPError, *([paramiko.SSHException] if (paramiko := sys.modules.get("paramiko")) else []),
+    urllib3.exceptions.HTTPError, paramiko.SSHException,
 )  # fmt: skip
 #: All that a call of the SDK can raise. A response that is not JSON is a `ValueError`.
 ENGINE_ERRORS: tuple[type[Exception], ...] = (*_SDK_ERRORS, OSError, EOFError, ValueError)
@@ -67,7 +66,6 @@ def connect_engine() -> Engine:
     try:
         return inside.Client.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
     except ENGINE_ERRORS as error:
-        _close_unconnected_socket(error)
         raise SetupError(f"cluster 'docker': {_why_unreachable(error)}") from None
 
 
@@ -90,11 +88,6 @@ def _why_unreachable(error: Exception) -> str:
     reason = os_reason(error) or error_summary(error)
     if "Permission denied" in reason:
         return "no permission to use the Docker engine; run as root or as a member of the group docker"
-    if "URL scheme" in reason:  # an SDK older than 7.1, with requests 2.32 or newer
-        return (
-            f"the Docker SDK {docker.__version__} does not work with the library requests that is installed; "
-            "pip install 'docker>=7.2'"
-        )
     if any(isinstance(cause, ssl.SSLError | TLSParameterError) for cause in _with_causes(error)):
         if folder := os.environ.get("DOCKER_CERT_PATH"):
             remedy = f"check that DOCKER_CERT_PATH, {folder}, has this engine's ca.pem, cert.pem and key.pem"
@@ -113,15 +106,6 @@ def _why_unreachable(error: Exception) -> str:
             "(--cluster sim), which needs nothing"
         )
     return f"no Docker engine answers at {engine_address()} ({reason}); {remedy}"
-
-
-def _close_unconnected_socket(error: Exception) -> None:
-    """Close the Unix socket that the SDK failed to connect; only the traceback still refers to it."""
-    for cause in _with_causes(error):
-        for frame, _line in traceback.walk_tb(cause.__traceback__):
-            sock = frame.f_locals.get("sock") if frame.f_code.co_name == "connect" else None
-            if isinstance(sock, socket.socket):
-                sock.close()
 
 
 def _with_causes(error: BaseException | None) -> Iterator[BaseException]:

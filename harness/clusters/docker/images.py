@@ -26,8 +26,8 @@ from docker.errors import ImageNotFound
 from docker.models.images import Image
 
 import splitbrain
+from splitbrain.checkers.formats.compression import damage_errors
 from splitbrain.harness.clusters.docker import builder, tags
-from splitbrain.harness.clusters.docker.compression import DECOMPRESSION_ERRORS
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     STEP_ERRORS,
@@ -57,7 +57,7 @@ BASE_TIMEOUT_S = 900
 PROGRESS_INTERVAL_S = 60.0
 _ARCHIVE_ERRORS: tuple[type[Exception], ...] = (
     *STEP_ERRORS,
-    *DECOMPRESSION_ERRORS,
+    *damage_errors(),
     EOFError,
     tarfile.TarError,
 )

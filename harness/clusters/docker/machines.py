@@ -52,7 +52,7 @@ from splitbrain.harness.clusters.real.host import balancer, scratch
 from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, monotonic_ahead_ns, state_of
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart, command_as_node
+from splitbrain.harness.clusters.real.machines import Launch, Machines, command_as_node
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
@@ -147,29 +147,6 @@ class DockerMachines(Machines):
                 "the container for clock and disk faults was not started", self._shim_volume.start
             )
             await files.mirror(self.shim_kinds, self._shim_volume.run)
-
-    async def repair_start(self, restart: Restart) -> bool:
-        """If a node of the user's image refuses to run as root, restart all nodes as an ordinary user."""
-        image = self._image
-        if image is None:
-            return False
-        refusing_node = next(filter(image.refuses_root, self.nodes.values()), None)
-        if refusing_node is None:
-            return False
-        image.give_up_root(f"{refusing_node.name} did not start as root ({refusing_node.log_tail()})")
-
-        async def reset(node: str) -> None:
-            """Erase the traces of a node's failed start, and prepare its container for the ordinary user."""
-            await self.wipe(node)
-            await asyncio.to_thread(self._outputs.drain, node)
-            # The refusal may be logged as a panic, which must not be reported as a finding.
-            self.log_file(node).write_bytes(b"")
-            await self._call(
-                f"the user of {node} was not changed", lambda: image.hand_over(self._containers, node)
-            )
-
-        await restart(reset)
-        return True
 
     def _create(self, node: str) -> None:
         argv = self._first_argv[node]

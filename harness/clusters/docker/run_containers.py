@@ -146,7 +146,7 @@ class RunContainers:
         """Create a private network in a free subnet, and return the address of each node."""
         self._may_have_resources = True
         last_error = "all overlap routes of this machine"
-        free_subnets = [*addresses.free(addresses.routes(addresses.read_routing_table()))]
+        free_subnets = [*addresses.free(addresses.routes())]
         # Start the search at a random place, so that concurrent runs usually try different subnets first.
         random_run_id = int(self.bridge.partition("-")[2], 16)
         first = random_run_id % max(1, len(free_subnets))
@@ -200,7 +200,7 @@ class RunContainers:
             socket.if_nametoindex(self.bridge)
         except OSError:
             return False
-        devices = addresses.devices(addresses.read_routing_table(), self._subnet)
+        devices = addresses.devices(addresses.routes(), self._subnet)
         if others := [device for device in devices if device != self.bridge]:
             raise SetupError(
                 f"cluster 'docker': the subnet {self._subnet}.0/24 was taken by {others[0]} at the same moment; start "

@@ -1,8 +1,7 @@
 """Builds the image for the nodes of a user's `System`: our node image, with the system's programs installed.
 
 The tag is a digest of all inputs, so the image is built again only when the adapter or splitbrain changes. The nodes'
-user gets an entry in /etc/passwd, which some programs require. With `--image` nothing is built, unless that image lacks
-a Python that the nodes need; see `user_image`.
+user gets an entry in /etc/passwd, which some programs require. With `--image` nothing is built; see `user_image`.
 """
 
 from __future__ import annotations
@@ -77,19 +76,6 @@ def ensure(client: Engine, service: Service | None, log: images.Log) -> None:
     except builder.BuildError as error:
         remedy = "fix `packages` or `install` of the system"
         raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None
-
-
-def with_python(client: Engine, image_id: str) -> str:
-    """Return a copy of a Debian image with Python, which is built once; or raise `builder.BuildError`."""
-    tag = f"{NAME}:python-{image_id[-tags.TAG_LENGTH :]}"
-    if images.why_unusable(client, tag) is not None:
-        install = "apt-get update && apt-get install -y --no-install-recommends python3"
-        with scratch.temporary("image") as context:
-            Path(context, "Dockerfile").write_text(
-                f"FROM {image_id}\nUSER root\nRUN {install}\n", encoding="utf-8"
-            )
-            builder.build(client, Path(context), tag, {}, {images.NAME_LABEL: NAME})
-    return tag
 
 
 def check_programs(client: Engine, system: Driver, nodes: Sequence[str]) -> None:

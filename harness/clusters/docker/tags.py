@@ -19,7 +19,7 @@ from typing import IO
 
 from docker.models.images import Image
 
-from splitbrain.harness.clusters.docker.compression import uncompressed
+from splitbrain.checkers.formats.compression import uncompressed
 from splitbrain.harness.clusters.docker.engine import ENGINE_ERRORS, Engine, connect_engine, id_of
 from splitbrain.harness.process.command_cache import once_per_command
 

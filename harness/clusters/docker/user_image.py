@@ -6,16 +6,12 @@ Two things make up for what the image lacks:
   container. It starts the server, and can inspect the image.
 - The *helper* is a sidecar container of our own image, in which all other commands for the node run. It shares the
   node's network, its volumes, and its PID namespace for signals.
-
-Release 0.3.0 always added Python to the image and ran the nodes as an ordinary user. For compatibility each of the two
-is still done, with a deprecation warning, if the nodes cannot start otherwise.
 """
 
 from __future__ import annotations
 
 import functools
 import json
-import re
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
@@ -24,7 +20,7 @@ from typing import Any
 from docker.models.containers import Container
 from docker.types import Mount
 
-from splitbrain.harness.clusters.docker import builder, images, local_files, system_image
+from splitbrain.harness.clusters.docker import images, local_files
 from splitbrain.harness.clusters.docker.engine import (
     STEP_ERRORS,
     Engine,
@@ -36,18 +32,13 @@ from splitbrain.harness.clusters.docker.engine import (
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper_command
 from splitbrain.harness.clusters.docker.run_containers import RunContainers, temporary
 from splitbrain.harness.clusters.real.host import bundle
-from splitbrain.harness.clusters.real.node import TAIL_BYTES, RealNode
-from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import launcher
-from splitbrain.nemesis.linux.programs import RETRYING
 from splitbrain.nemesis.plan.faults import Custom, Membership
 
 ROOT_USERS = ("", "0", "root")
-#: Matches the output of a server that refuses to run as root.
-_ROOT_COMPLAINT = re.compile(r"(?<!/)\broot\b|super-?user|privilege|\be?uid\b", re.IGNORECASE)
 #: A cache for `UserImage._inspect`, keyed by the image's ID and the nodes' start commands.
 _inspections: dict[tuple[str, ...], dict[str, Any]] = {}
 
@@ -67,47 +58,10 @@ class UserImage:
             ]
         self._id = local_files.with_installations(client, self._id, plan.config)
         self._inspection = self._inspect(plan)
-        if self._inspection["lacks_python"]:
-            self._add_python(plan)
-        self._user = self._config.get("User") or ""
-        self._may_give_up_root = False  # the nodes run as root only because no other user was chosen
-        self._gives_up_root = False  # the launcher must switch from root to an ordinary user
         # An image that names an ordinary user keeps it. In one that runs as root, the adapter's `user` decides.
-        if self._user.partition(":")[0] in ROOT_USERS:  # the format is USER[:GROUP]
-            wanted_user = service.user.partition(":")[0]
-            if not wanted_user:
-                self._may_give_up_root = True
-            elif wanted_user.isdecimal() or wanted_user in self._inspection["users"]:
-                self._user = service.user
-            elif wanted_user != "root":
-                self.give_up_root(f"the image has no user {wanted_user}")
-
-    def _add_python(self, plan: Plan) -> None:
-        try:
-            self._id = system_image.with_python(self._client, self._id)
-        except builder.BuildError as error:
-            # Not fatal: a script may mention python3 without running it. `check` reports programs that are missing.
-            _warn(f"the image {self._service.image} has no python3, and it cannot be added: {error}")
-            return
-        _warn(
-            f"python3 was added to a copy of the image {self._service.image}. This is deprecated; install it there"
-        )
-        self._inspection = self._inspect(plan)
-
-    def refuses_root(self, node: RealNode) -> bool:
-        """Return whether a node that is not ready has failed, and that may be because it runs as root."""
-        if not self._may_give_up_root:
-            return False
-        output = "\n".join(read_tail(node.log, 4 * TAIL_BYTES))
-        has_failed = not node.is_up or RETRYING in output  # a failing preparation command is retried
-        return has_failed and (not output or bool(_ROOT_COMPLAINT.search(output)))
-
-    def give_up_root(self, reason: str) -> None:
-        """Let the nodes run as an ordinary user from their next `hand_over` on."""
-        self._may_give_up_root, self._gives_up_root = False, True
-        _warn(
-            f"{reason}, so the nodes run as user {launcher.ORDINARY_ID}. This is deprecated; set the adapter's `user`"
-        )
+        self._user = self._config.get("User") or ""
+        if service.user and self._user.partition(":")[0] in ROOT_USERS:  # the format is USER[:GROUP]
+            self._user = service.user
 
     def _add_launcher(self, container: Container) -> None:
         container.put_archive(
@@ -119,7 +73,7 @@ class UserImage:
     def _inspect(self, plan: Plan) -> dict[str, Any]:
         """Run the launcher's `--inspect` in the image, and return its report on what the plan's nodes would lack.
 
-        The report has these keys: `missing` (programs that the nodes need), `lacks_python`, `users` (those of the
+        The report has these keys: `missing` (programs that the nodes need), `users` (those of the
         image), `shims` (for each kind, why it cannot be loaded, if so) and `bypasses_libc` (whether the server does).
         """
         # No server is started, so any address will do.
@@ -153,13 +107,19 @@ class UserImage:
         """Return each kind of `LD_PRELOAD` shim that cannot work in the image, with the reason.
 
         Raises:
-            ConfigError: the image lacks a program that the nodes need.
+            ConfigError: the image lacks a program or the user that the nodes need.
         """
         service, inspection = self._service, self._inspection
         if inspection["missing"]:
             raise ConfigError(
                 f"the system {service.name} needs the program {inspection['missing'][0]}, which the image "
                 f"{service.image} does not have; give another image, or fix the adapter's command lines"
+            )
+        user = self._user.partition(":")[0]
+        if user not in (*ROOT_USERS, *inspection["users"]) and not user.isdecimal():
+            raise ConfigError(
+                f"the system {service.name} runs as the user {user}, which the image {service.image} does not have; "
+                "set the adapter's `user` to one of the image's users, or to a number"
             )
         unusable = {
             kind: f"the LD_PRELOAD shim cannot be loaded: {why}"
@@ -199,7 +159,7 @@ class UserImage:
         self._add_launcher(containers.container(node))
 
     def start_helper(self, containers: RunContainers, node: str, environment: Mapping[str, str]) -> None:
-        """Start the helper of a container that has just started, and hand over its volumes."""
+        """Start the helper of a container that has just started, and give its volumes to its user."""
         target = containers.container(node)
         volumes = [
             f"{mount['Name']}:{mount['Destination']}"
@@ -214,13 +174,7 @@ class UserImage:
             volumes=volumes,
             environment=dict(environment),
         )
-        self.hand_over(containers, node)
-
-    def hand_over(self, containers: RunContainers, node: str) -> None:
-        """Make the container's user the owner of the volumes; if root is given up, leave the launcher a marker file."""
         containers.run(node, f"chown --reference=/proc/1 {DATA} {CONTROL}")
-        if self._gives_up_root:
-            containers.run(node, f"touch {CONTROL / launcher.NOT_AS_ROOT}")
 
 
 @functools.lru_cache(maxsize=16)  # so that a series of runs prints each warning only once

@@ -47,8 +47,6 @@ PROBE_TIMEOUT_MS = 400.0
 
 #: Starts the node with this name, and does the bookkeeping for its new process.
 Launch = Callable[[str], Awaitable[None]]
-#: Kills all nodes, calls the given function to reset each, and starts them as if for the first time.
-Restart = Callable[[Callable[[str], Awaitable[None]]], Awaitable[None]]
 
 ASSERTION_BYTES_MAX = 32 << 20
 LINE_BYTES_MAX = 64 << 20  # the longest message that is read from the clients' process
@@ -143,11 +141,6 @@ class Machines(ABC):
     @abstractmethod
     async def open(self, launch: Launch) -> None:
         """Create the machines, and start each node with `launch`."""
-
-    async def repair_start(self, restart: Restart) -> bool:
-        """Start the nodes in another way if they fail to start for a known reason; return whether that was done."""
-        del restart
-        return False
 
     async def close(self) -> None:  # noqa: B027 - optional
         """Do the part of the cleanup that needs the event loop."""

@@ -304,9 +304,6 @@ class Monitor:
                 return
             for name in self._nodes:
                 await self._supervisor.is_up(name)  # records an exit in `supervisor.exits`
-            # If the machines know why the start failed, they restart all nodes, and the wait begins again.
-            if await self._machines.repair_start(self._supervisor.start_afresh):
-                deadline_s = asyncio.get_running_loop().time() + timeout_s
             if crashes := unexcused(self._supervisor.exits):  # those that no injected fault explains
                 raise SetupError(
                     f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}{self._startup_errors()}"

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -348,13 +348,6 @@ class Supervisor:
         node.is_up = True
         self._evictions_s.pop(name, None)
         self.restarts.note_launch(name)
-
-    async def start_afresh(self, reset: Callable[[str], Awaitable[None]]) -> None:
-        """Before the cluster is ready: kill, reset and start all nodes, and forget their exits."""
-        await asyncio.gather(*map(self.kill, self._nodes))
-        await asyncio.gather(*map(reset, self._nodes))
-        self.exits.clear()
-        await asyncio.gather(*map(self.launch, self._nodes))
 
     async def kill(self, name: str) -> None:
         """Send SIGKILL. Unsynced writes survive in the kernel, unless a power loss is active."""

@@ -15,7 +15,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import importlib
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -23,7 +22,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
-from splitbrain._origin import install_command
+import paramiko
+
 from splitbrain.harness.clusters.ssh.hosts import PORT, Host, parse_host
 from splitbrain.harness.clusters.ssh.known_hosts import HostKeyError, KnownHosts
 from splitbrain.harness.clusters.ssh.shell import Shells
@@ -52,10 +52,6 @@ class Pool:
     """
 
     def __init__(self, hosts: Mapping[str, Host], key: str | None, known_hosts: str | None) -> None:
-        try:
-            self._paramiko: Any = importlib.import_module("paramiko")
-        except ImportError:
-            raise SetupError(f"cluster 'ssh': paramiko is missing; {install_command('ssh')}") from None
         self.hosts = dict(hosts)
         self._key = key
         self._extra_known_hosts = (known_hosts,) if known_hosts else ()
@@ -121,15 +117,14 @@ class Pool:
         client = self.connect(node)
         try:
             yield client
-        except (OSError, EOFError, CommandError, self._paramiko.SSHException):
+        except (OSError, EOFError, CommandError, paramiko.SSHException):
             self.require_connection(node)
             raise
 
     def _open(self, host: Host) -> Any:
-        paramiko = self._paramiko
         known_hosts = KnownHosts(host._replace(known_hosts=host.known_hosts + self._extra_known_hosts))
 
-        class Transport(paramiko.Transport):  # type: ignore[name-defined,misc]
+        class Transport(paramiko.Transport):  # type: ignore[misc]
             @property
             def preferred_keys(self) -> tuple[str, ...]:
                 return known_hosts.preferred(super().preferred_keys)
@@ -153,7 +148,7 @@ class Pool:
 
     def _remedy(self, error: Exception, host: Host) -> str:
         """Describe why connecting failed, and what the user can do about it."""
-        paramiko, port_option = self._paramiko, f"-p {host.port} " if host.port != PORT else ""
+        port_option = f"-p {host.port} " if host.port != PORT else ""
         if isinstance(error, HostKeyError):
             return str(error)
         if isinstance(error, paramiko.AuthenticationException):

@@ -1,22 +1,20 @@
 """Resolves the value of a `--node` option to a user, host, port and keys, in the same way as the `ssh` command.
 
-If an ssh client is installed, it evaluates `~/.ssh/config` for us, including `Include` and `Match`. Otherwise paramiko
-reads the file, and `Include` is unsupported.
+OpenSSH's client evaluates `~/.ssh/config` for us, including `Include` and `Match`.
 """
 
 from __future__ import annotations
 
 import getpass
-import importlib
 import os
 import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, SetupError
 
 PORT = 22
 SSH_CONFIG = "~/.ssh/config"
@@ -70,9 +68,12 @@ def parse_host(text: str) -> Host:
     alias, _, port = alias_and_port.partition(":")  # the alias is the host's name as the user wrote it
     if not alias or alias.startswith("-") or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
         raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
-    settings = (
-        _settings_from_openssh(alias, user, port) if shutil.which("ssh") else _settings_from_paramiko(alias)
-    )
+    if not (shutil.which("ssh") and shutil.which("ssh-keygen")):
+        raise SetupError(
+            "cluster 'ssh' needs the programs ssh and ssh-keygen, which read your settings and known hosts; install "
+            "OpenSSH's client (on Debian: apt-get install openssh-client)"
+        )
+    settings = _settings_from_openssh(alias, user, port)
 
     def setting(name: str, default: str = "") -> str:
         return settings.get(name, [default])[0]
@@ -154,24 +155,3 @@ def _settings_from_openssh(alias: str, user: str, port: str) -> Mapping[str, lis
             for names in settings.get("userknownhostsfile", ["none"])
         ]
     return settings
-
-
-def _settings_from_paramiko(alias: str) -> Mapping[str, list[str]]:
-    file = Path(SSH_CONFIG).expanduser()
-    if not file.exists():
-        return {}
-    try:
-        ssh: Any = importlib.import_module("paramiko")
-    except ImportError:  # reported where a connection is made
-        return {}
-    try:
-        settings = ssh.SSHConfig.from_path(str(file)).lookup(alias)
-    except (OSError, ValueError, ssh.SSHException) as error:
-        raise ConfigError(f"{SSH_CONFIG} cannot be read: {error}; fix it") from None
-    if "include" in settings:
-        raise ConfigError(
-            f"{SSH_CONFIG} uses Include, which needs the program ssh; install an OpenSSH client"
-        )
-    return {
-        name: value if isinstance(value, list) else [str(value)] for name, value in settings.items() if value
-    }

@@ -1,23 +1,25 @@
 """Decides whether to trust a host's key, by the rules of OpenSSH for known_hosts files (see sshd(8)).
 
-paramiko's own reader knows neither markers nor patterns, and fails on lines that ssh skips.
+`ssh-keygen -F` finds a host's lines, since paramiko's own reader knows neither markers nor patterns.
 """
 
 from __future__ import annotations
 
 import base64
 import contextlib
-import hmac
+import re
+import subprocess
 import time
 from collections.abc import Iterable, Iterator
-from fnmatch import fnmatchcase
-from pathlib import Path
 from typing import Any, NamedTuple
 
-from splitbrain.harness.clusters.ssh.hosts import PORT, Host
+from cryptography import exceptions
+from cryptography.hazmat.primitives import serialization
+
+from splitbrain.harness.clusters.ssh.hosts import PORT, RESOLVE_TIMEOUT_S, Host
 
 AUTHORITY, REVOKED = "@cert-authority", "@revoked"
-_HASHED = "|1|"
+_FOUND_LINE = re.compile(r"^# Host .* found: line (\d+).*\n(.+)", re.MULTILINE)
 _CERTIFICATE_SUFFIX = "-cert-v01@openssh.com"
 #: The number of length-prefixed fields in a public key of each type, of which the first is the type.
 _FIELD_COUNTS = {
@@ -92,29 +94,17 @@ class KnownHosts:
 def _entries_for(name: str, files: Iterable[str]) -> Iterator[_Entry]:
     """Yield the entries that match a name. As in ssh, unreadable files and lines are skipped."""
     for file in files:
-        try:
-            lines = Path(file).read_bytes().split(b"\n")
-        except OSError:
-            continue
-        for number, line in enumerate(lines, 1):
-            words = [word.decode(errors="replace") for word in line.split()]
-            marker = words.pop(0) if words and words[0] in (AUTHORITY, REVOKED) else ""
+        found = subprocess.run(  # noqa: S603 - it only reads the file
+            ["ssh-keygen", "-F", name, "-f", file], capture_output=True, check=False, timeout=RESOLVE_TIMEOUT_S  # noqa: S607
+        )  # fmt: skip
+        for number, line in _FOUND_LINE.findall(found.stdout.decode(errors="replace")):
+            words = line.split()
+            marker = words.pop(0) if words[0] in (AUTHORITY, REVOKED) else ""
             with contextlib.suppress(ValueError):
-                patterns, algorithm, encoded = words[:3]
-                if not patterns.startswith(("#", "@")) and _matches(name, patterns):
-                    key_type, key = _key_type(algorithm), base64.b64decode(encoded, validate=True)
-                    if _is_key(key, key_type):
-                        yield _Entry(marker, key_type, key, f"{file}:{number}")
-
-
-def _matches(name: str, patterns: str) -> bool:
-    if patterns.startswith(_HASHED):
-        salt, digest = map(base64.b64decode, patterns.removeprefix(_HASHED).split("|"))
-        return hmac.digest(salt, name.encode(), "sha1") == digest
-    # Brackets enclose a name that has a port; they are no character class.
-    globs = patterns.lower().replace("[", "[[]").split(",")
-    matching = [glob for glob in globs if fnmatchcase(name, glob.removeprefix("!"))]
-    return bool(matching) and not any(glob.startswith("!") for glob in matching)
+                _patterns, algorithm, encoded = words[:3]
+                key_type, key = _key_type(algorithm), base64.b64decode(encoded, validate=True)
+                if _is_key(key, key_type):
+                    yield _Entry(marker, key_type, key, f"{file}:{number}")
 
 
 def _key_type(algorithm: str) -> str:
@@ -131,9 +121,6 @@ def _is_key(key: bytes, key_type: str) -> bool:
 
 def _examine(blob: Any, name: str) -> tuple[bytes, str]:
     """Return the key that signed a certificate, or b"" if none did, and why it is not valid for this host, or ""."""
-    from cryptography import exceptions  # noqa: PLC0415 - of the extra `ssh`
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
-
     try:
         certificate = serialization.load_ssh_public_identity(
             blob.key_type.encode() + b" " + base64.b64encode(blob.key_blob)

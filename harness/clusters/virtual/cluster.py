@@ -32,7 +32,7 @@ from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SetupE
 from splitbrain.harness.record.divergence import CPU_FEATURES, KERNEL
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.files import HISTORY
-from splitbrain.harness.record.own_files import own_name
+from splitbrain.harness.record.own_files import is_own
 from splitbrain.harness.record.refused_calls import explanation, quoted_in
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.nemesis.sites import SiteListener, Visit
@@ -92,7 +92,7 @@ class VirtualCluster(RealCluster):
         digests: Mapping[str, str] | None = None,
     ) -> None:
         super().__init__(machines, _VirtualRunLoop(machines.loop))
-        tested = [program for program in programs if own_name(program) is None]
+        tested = [program for program in programs if not is_own(program)]
         self._digests = {program.name: _digest(program, program.stat().st_ctime_ns) for program in tested}
         self._digests |= digests or {}
         self._environment = {

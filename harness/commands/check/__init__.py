@@ -8,11 +8,14 @@ import json
 import sys
 from pathlib import Path
 
-from splitbrain.checkers import ALGORITHMS, MODELS, Budget
+from splitbrain.checkers import Budget
 from splitbrain.checkers.formats import stores, unpack
 from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.interpret.detection import FORMATS
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, LAYOUT_ROLES
-from splitbrain.checkers.interpret.files import FORMATS, ORDERS
+from splitbrain.checkers.interpret.order import ORDERS
+from splitbrain.checkers.linear import ALGORITHMS
+from splitbrain.checkers.models import MODELS
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.assume_flag import add_assume_flag
 from splitbrain.harness.commands.check import one

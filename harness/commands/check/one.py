@@ -254,7 +254,7 @@ def _linearization_lines(history: History, model: Model | None, budget: Budget) 
         raise ConfigError(
             "--show-order works only with a model, not with --checker; remove one of the two options"
         )
-    from splitbrain.checkers.linear.explain import call_text  # noqa: PLC0415 - rarely needed
+    from splitbrain.checkers.linear.explain.text import call_text  # noqa: PLC0415 - rarely needed
     from splitbrain.checkers.linear.linearization import linearizations  # noqa: PLC0415
 
     orders = linearizations(history, model, budget=budget)

@@ -8,11 +8,12 @@ import json
 import sys
 from pathlib import Path
 
-from splitbrain.checkers import HistoryError, merge
+from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats.unpack import lines_of, stored
 from splitbrain.checkers.history import AmbiguousHistoryError
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
 from splitbrain.checkers.judge.stream import check_stream
+from splitbrain.checkers.verdict import merge
 from splitbrain.harness.commands.check.one import json_value
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 

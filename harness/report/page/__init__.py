@@ -16,10 +16,8 @@ from pathlib import Path
 
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import files, links
-from splitbrain.harness.report.page.document import POLICY, document
+from splitbrain.harness.report.page.document import document
 from splitbrain.harness.report.page.source import Source, read
-
-__all__ = ["POLICY", "page_of", "save", "write"]
 
 
 def page_of(run_dir: Path) -> str:

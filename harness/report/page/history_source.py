@@ -21,7 +21,7 @@ from splitbrain.checkers.etcd.operations import Operation, Watch, operations_of
 from splitbrain.checkers.history import History, Op, order_numbers
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.files import encode_op
-from splitbrain.checkers.linear.explain import call_text
+from splitbrain.checkers.linear.explain.text import call_text
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.descriptions import described, describes_states, states_after

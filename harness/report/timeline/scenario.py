@@ -10,15 +10,13 @@ from splitbrain.harness.record.events import NEMESIS, Event, Kind, merge
 from splitbrain.harness.report.timeline.clues import mark_clues
 from splitbrain.harness.report.timeline.operations import operation_events
 from splitbrain.harness.scenario.divergence import Divergence
-from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.scenario.observer import ASSERTION_FAILED, ScenarioObserver
 from splitbrain.harness.scenario.variables import Location, WatchList, location_of
 from splitbrain.harness.sim.isolation.modules import is_user_file
 
 
-def events_of(
-    run: ScenarioResult, observer: ScenarioObserver, divergence: Divergence | None = None
-) -> list[Event]:
+def events_of(run: Ran, observer: ScenarioObserver, divergence: Divergence | None = None) -> list[Event]:
     """Return the events up to the failure. If the history is not linearizable, only its failing key is shown."""
     observed = list(_with_values(observer, divergence))
     operations = operation_events(run.ops)
@@ -42,7 +40,7 @@ def events_of(
     return merge(sorted(observed, key=lambda event: event.source != NEMESIS), operations)
 
 
-def failure_location(run: ScenarioResult) -> Location:
+def failure_location(run: Ran) -> Location:
     """Return the user's source lines that led to the failure."""
     if run.error is None:  # without an exception there is no traceback, but a location may be recorded
         return run.broken_at or Location((), WatchList())
@@ -70,7 +68,7 @@ def _with_values(observer: ScenarioObserver, divergence: Divergence | None) -> I
         yield Event(last.time_us * 1000, last.host, "later values are not recorded")
 
 
-def _first_violation(run: ScenarioResult) -> Op | None:
+def _first_violation(run: Ran) -> Op | None:
     """Return the completion that made the history impossible."""
     if run.model is None or run.valid != "invalid" or run.error is not None:
         return None

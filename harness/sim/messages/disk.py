@@ -23,11 +23,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.config.seeds import TimedRandom, below
-from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage, enospc
+from splitbrain.harness.sim.kernel.failures import NothingToDamage, enospc
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule
-
-__all__ = ["Damaged", "DiskError", "DiskParams", "SimDisk"]
 
 BYTES_PER_RECORD = 64  # converts the bytes of a `truncate` to records
 

@@ -8,8 +8,7 @@ Each function returns a program for `Sim.node`. Faults affect a service like any
 except with `redis(durable=True)`.
 """
 
-from splitbrain.harness.testing.services.http import Request, http
-from splitbrain.harness.testing.services.nats import nats
-from splitbrain.harness.testing.services.redis import redis
-
-__all__ = ["Request", "http", "nats", "redis"]
+from splitbrain.harness.testing.services.http import Request as Request
+from splitbrain.harness.testing.services.http import http as http
+from splitbrain.harness.testing.services.nats import nats as nats
+from splitbrain.harness.testing.services.redis import redis as redis

@@ -39,7 +39,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 from typing import Any, Protocol
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.workloads.convergence import FINAL
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from itertools import count
 from typing import Any
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings

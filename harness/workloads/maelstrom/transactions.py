@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings

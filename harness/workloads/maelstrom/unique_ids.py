@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.workloads.base import Settings
 from splitbrain.harness.workloads.maelstrom.base import Workload, field
 from splitbrain.harness.workloads.maelstrom.messages import Body

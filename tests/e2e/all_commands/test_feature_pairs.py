@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.comparison.versions import RELEASES, MissingCommit, source_of
+from tests.support.comparison.versions import RELEASE, MissingCommit, source_of
 from tests.support.matrix.cases import FACTORS, POWER_LOSS, Case, Project, covering_cases
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
@@ -51,7 +51,7 @@ def test_a_pair_of_features(case, seed, tmp_path):
         assert done.returncode != 0, output
     elif done.returncode != 0:
         assert done.returncode != 1, output
-        earlier = Project(case, tmp_path / "earlier", release(RELEASES[-1])).test(seed)
+        earlier = Project(case, tmp_path / "earlier", release(RELEASE)).test(seed)
         assert earlier.returncode != 0, output
 
 

@@ -241,10 +241,13 @@ def test_a_sweep_draws_enough_nodes_for_those_to_be_damaged():
 @pytest.mark.parametrize(
     "wrong", [{"via": "leeder"}, {"ops_per_key": 10**9}, {"node_cpus": 1}, {"seed": -1}], ids=str
 )
-def test_a_program_gets_a_warning_and_its_stored_run_opens(cli, wrong):
+def test_a_plan_outside_the_limits_gets_a_warning_and_its_stored_run_opens(cli, wrong):
     ((name, value),) = wrong.items()
+    with pytest.raises(ConfigError, match=name.replace("_", ".")):
+        splitbrain.run(Config(**SHORT | wrong))
+    plan = splitbrain.draw_plan(Config(**SHORT))
     with pytest.warns(UserWarning, match=name.replace("_", ".")) as caught:
-        stored = splitbrain.run(Config(**SHORT | wrong))
+        stored = splitbrain.run(msgspec.structs.replace(plan, config=plan.config.replace(**wrong)))
     assert [warning.filename for warning in caught] == [__file__]
     assert getattr(stored.plan.config, name) == value
     result = cli("replay", stored.directory)
@@ -296,13 +299,24 @@ def test_draw_plan_draws_the_operations_and_faults_of_run(system):
     assert (drawn.nodes, drawn.ops, drawn.faults) == (planned.nodes, planned.ops, planned.faults)
 
 
-@pytest.mark.parametrize("name", ["nodes", "faults", "time_limit_s", "liveness_bound_s"])
-def test_a_keyword_that_repeats_an_unworkable_default_is_fitted(name):
+@pytest.mark.parametrize("name", ["time_limit_s", "liveness_bound_s"])
+def test_a_keyword_that_repeats_a_default_is_kept(name):
     given = {"system": "subjects.py:Single", "cluster": "local", "rate_hz": 1, "seed": 1, "liveness": True}
     given["restart_s"] = 50.0  # no fault restarts this node, so only a given time counts
-    with pytest.warns(DeprecationWarning, match=name):
-        plan = splitbrain.draw_plan(Config(**given, **{name: SETTINGS[name].default}))
-    assert plan == splitbrain.draw_plan(Config(**given))
+    default = SETTINGS[name].default
+    assert getattr(splitbrain.draw_plan(Config(**given)).config, name) > default
+    assert getattr(splitbrain.draw_plan(Config(**given, **{name: default})).config, name) == default
+
+
+@pytest.mark.parametrize("function", [splitbrain.run, splitbrain.draw_plan])
+def test_a_config_outside_its_limits_is_an_error(function):
+    with pytest.raises(ConfigError, match="key skew is 0"):
+        function(Config(key_skew=0.0))
+
+
+def test_config_takes_only_keywords():
+    with pytest.raises(TypeError, match="positional"):
+        Config("sim")
 
 
 def test_each_field_has_a_row():

@@ -312,7 +312,7 @@ def test_online(cli, tmp_path, monkeypatch):
     assert cli("check", "-", "--online").returncode == 1
     for name, data in (
         ("packed.jsonl", gzip.compress(stale.read_bytes())),
-        ("wide.jsonl", stale.read_text().encode("utf-16")),
+        ("marked.jsonl", stale.read_text().encode("utf-8-sig")),
     ):
         (tmp_path / name).write_bytes(data)
         assert cli("check", tmp_path / name, "--online").returncode == 1
@@ -335,7 +335,7 @@ def test_online(cli, tmp_path, monkeypatch):
 OWN = """
 from __future__ import annotations
 from dataclasses import dataclass
-from splitbrain.checkers import Inconsistent
+from splitbrain import Inconsistent
 
 @dataclass(frozen=True)
 class State:
@@ -416,7 +416,7 @@ def test_a_model_of_ones_own(cli, tmp_path, monkeypatch):
 def test_standard_input_and_what_is_compressed(cli, tmp_path, monkeypatch):
     """As a file is."""
     text = history(tmp_path, *STALE).read_bytes()
-    for data in (text, gzip.compress(text), text.decode().encode("utf-16")):
+    for data in (text, gzip.compress(text), text.decode().encode("utf-8-sig")):
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
         assert cli("check", "-", "--model", "register").returncode == 1
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"")))

@@ -164,7 +164,7 @@ def test_a_model_that_stands_for_the_header_s_checkers_does_not_allow_them(cli, 
 @pytest.mark.parametrize("store", ["store", "nightly/runs", "runs", "out/runs"])
 @pytest.mark.parametrize("code", ["{project}/mine.py", "/old/checkout/mine.py", "mine"])
 def test_an_old_run_in_the_project_s_store_loads_the_project_s_code(cli, stored_run, marker, store, code):
-    Path("one.toml").write_text('store = "runs"', encoding="utf-16")
+    Path("one.toml").write_text('store = "runs"', encoding="utf-8-sig")
     Path("splitbrain.toml").write_text('artifacts = "out"')
     name = f"{code.format(project=Path.cwd())}:Checker"
     assert cli("check", forge(stored_run, f"{store}/old", {"checkers": [{"name": name}]})).returncode == 0

@@ -1,20 +1,11 @@
-"""A sample of `make compare`: what a release got right, this checkout gets right too. Times are not compared here."""
+"""A sample of `make compare`: no verdict is wrong, and each question has a right answer."""
 
 from collections import Counter
 
 import pytest
 
-from tests.support.comparison.__main__ import (
-    LOST,
-    NEVER_RIGHT,
-    RIGHT,
-    SLOWER,
-    STRICTER,
-    WRONG,
-    compare,
-    parser,
-    results,
-)
+from tests.support.comparison import __main__ as comparison
+from tests.support.comparison.__main__ import compare, parser, results
 from tests.support.comparison.inputs import CORRECT, FAULTY, UNREPLICATED, Input
 from tests.support.comparison.versions import MissingCommit, Outcome
 
@@ -30,49 +21,49 @@ def sample(folder, options):
 
 @pytest.mark.integration
 @pytest.mark.usefixtures("host_tracer")
-def test_no_right_verdict_of_a_release_is_lost(tmp_path):
+def test_no_verdict_is_wrong(tmp_path):
     found = sample(tmp_path, "--histories=120 --runs=4")
-    assert [str(result) for result in found if result.kind == LOST] == []
-    assert Counter(result.kind for result in found)[RIGHT] > 100
+    assert [str(result) for result in found if result.kind in (comparison.WRONG, comparison.DEAD_END)] == []
+    assert Counter(result.kind for result in found)[comparison.RIGHT] > 90
 
 
-@pytest.mark.long
-def test_the_comparison_finds_what_0_11_0_lost(tmp_path):
-    found = sample(tmp_path, "--histories=120 --runs=0 --checkout=b80663d9 --release=1cfa17a6")
-    assert LOST in {result.kind for result in found}
+class Scripted:
+    """A version whose outcome depends only on the last word of a command."""
 
-
-class Constant:
-    """A version that has one outcome for every command."""
-
-    def __init__(self, name, code, cpu_s=0.1):
-        self.name, self.outcome = name, Outcome(code, cpu_s)
+    def __init__(self, name, outcome, answers=()):
+        self.name, self.outcome, self.answers = name, outcome, dict(answers)
 
     def run(self, arguments, folder):
-        return self.outcome
+        return Outcome(*self.answers.get(arguments[-1], self.outcome))
+
+
+ASKS = (254, 0.1, "give --field absent=E17, or --assume harmless-errors.")
+ASKS_AGAIN = (254, 0.1, "pass --initial '{\"x\": 1}'")
 
 
 @pytest.mark.parametrize(
-    ("truth", "command", "now", "earlier", "kind"),
+    ("truth", "command", "now", "answers", "earlier", "kind"),
     [
-        (CORRECT, "check", (0,), [(1,), (1,)], RIGHT),
-        (CORRECT, "check", (2,), [(0,), (2,)], LOST),
-        (CORRECT, "run", (1,), [(1,), (0,)], LOST),
-        (FAULTY, "check", (254,), [(1,), (254,)], LOST),
-        (UNREPLICATED, "run", (0,), [(2,), (0,)], LOST),
-        (CORRECT, "check --strict", (254,), [(0,), (0,)], STRICTER),
-        (FAULTY, "check --strict", (254,), [(1,), (1,)], LOST),
-        (FAULTY, "check", (0,), [(0,), (2,)], WRONG),
-        (FAULTY, "check", (2,), [(0,), (2,)], NEVER_RIGHT),
-        (CORRECT, "check", (0, 9), [(0, 2), (0, 9)], SLOWER),
-        (CORRECT, "check", (0, 9), [(254, 2), (0, 4)], RIGHT),
-        (CORRECT, "check", (0, 0.1), [(0, 0.01), (0, 0.01)], RIGHT),
-        (CORRECT, "run", (0, 9), [(0, 1), (0, 1)], RIGHT),
+        (CORRECT, "check", (0, 0.1), {}, (1, 0.1), comparison.RIGHT),
+        (CORRECT, "run", (1, 0.1), {}, (1, 0.1), comparison.WRONG),
+        (FAULTY, "check", (0, 0.1), {}, (1, 0.1), comparison.WRONG),
+        (UNREPLICATED, "run", (0, 0.1), {}, (2, 0.1), comparison.WRONG),
+        (CORRECT, "check", (2, 0.1), {}, (0, 0.1), comparison.NEWLY_UNDECIDED),
+        (FAULTY, "check", (2, 0.1), {}, (0, 0.1), comparison.UNDECIDED),
+        (CORRECT, "check", ASKS, {"harmless-errors": (0, 0.1)}, (0, 0.1), comparison.NEWLY_ANSWERED),
+        (FAULTY, "check", ASKS, {"absent=E17": (1, 0.1)}, ASKS, comparison.ANSWERED),
+        (FAULTY, "check", ASKS, {"absent=E17": ASKS_AGAIN, '{"x": 1}': (1, 0.1)}, ASKS, comparison.ANSWERED),
+        (FAULTY, "check", ASKS, {"absent=E17": (0, 0.1)}, ASKS, comparison.DEAD_END),
+        (CORRECT, "check", (254, 0.1, "no advice"), {}, (0, 0.1), comparison.DEAD_END),
+        (CORRECT, "check", (0, 9), {}, (0, 2), comparison.SLOWER),
+        (CORRECT, "check", (0, 9), {}, (254, 2), comparison.RIGHT),
+        (CORRECT, "check", (0, 0.1), {}, (0, 0.01), comparison.RIGHT),
+        (CORRECT, "run", (0, 9), {}, (0, 1), comparison.RIGHT),
     ],
 )
-def test_the_truth_decides_what_is_listed(tmp_path, truth, command, now, earlier, kind):
+def test_the_truth_decides_what_is_listed(tmp_path, truth, command, now, answers, earlier, kind):
     (tmp_path / "input").mkdir()
-    releases = [Constant(f"release {number}", *outcome) for number, outcome in enumerate(earlier)]
-    result = compare(Input(command.split(), truth, "an input"), tmp_path, Constant("now", *now), releases)
+    drawn = Input([command], truth, "an input")
+    result = compare(drawn, tmp_path, Scripted("now", now, answers), Scripted("release", earlier))
     assert result.kind == kind
     assert str(result).endswith(f"/input && splitbrain {command}")

@@ -67,14 +67,25 @@ def test_the_digest_of_an_earlier_sweep_matches_until_the_adapter_is_edited(adap
         assert not code_of(adapters, name).matches(stored_digest)
 
 
+@pytest.mark.parametrize("name", OF_SWEEPS)
+def test_no_move_of_our_classes_changes_what_a_stored_digest_means(adapters, name, monkeypatch):
+    def after_move(cls):
+        file = file_of(cls)
+        return file and (file.with_name("moved.py") if own_files.is_own(file) else file)
+
+    today, file_of = code_of(adapters, name), own_files.file_of
+    monkeypatch.setattr(own_files, "file_of", after_move)
+    monkeypatch.setattr("splitbrain.harness.subjects.code_version.file_of", after_move)
+    assert code_of(adapters, name) == today
+
+
 def test_the_next_upgrade_keeps_todays_digest(adapters, monkeypatch):
     def after_upgrade(path):
-        return b"another content" if own_files.own_name(path) else file_sha256(path)
+        return b"another content" if own_files.is_own(path) else file_sha256(path)
 
     today = code_of(adapters, "Tuned")
     monkeypatch.setattr("splitbrain.harness.subjects.code_version.file_sha256", after_upgrade)
     upgraded = code_of(adapters, "Tuned")
-    assert upgraded.files != today.files
     assert upgraded.digest() == today.digest()
 
 
@@ -106,6 +117,6 @@ def test_of_splitbrain_only_the_raft_store_can_be_tested_code(tmp_path, monkeypa
 
 
 def test_the_stored_programs_of_a_failure_lose_only_the_files_of_splitbrain():
-    base_class = own_files.releases()[-1].files["harness/systems/adapters/http.py"]
+    base_class = own_files.releases()[-1].files["http.py"]
     programs = {"server": "cb4d23e4c2a8", "http.py": base_class[:12]}
     assert own_files.without_own_files(programs) == {"server": "cb4d23e4c2a8"}

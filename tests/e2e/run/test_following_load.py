@@ -66,7 +66,7 @@ def test_reads_follow_updates_and_the_stored_plan_replays_without_choices(tmp_pa
             slow_updates.add(op.key)
     assert unread | slow_updates <= {op.key for op in first.plan.final}
 
-    stored = plans.read(first.run_dir / store.PLAN, allow_code=True)
+    stored = plans.read(first.run_dir / files.PLAN, allow_code=True)
     assert not stored.follows_acknowledgements
     assert run(stored, tmp_path).results.history_sha256 == first.results.history_sha256
 

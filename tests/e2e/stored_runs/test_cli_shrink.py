@@ -80,7 +80,7 @@ def test_a_valid_run_is_refused_in_one_sentence(cli, tmp_path):
 
 @pytest.mark.parametrize(
     ("args", "says"),
-    [(("nowhere",), "the directory 'nowhere' does not exist"), ((".", "--budget-s", "0"), "budget is 0")],
+    [(("nowhere",), "the directory 'nowhere' does not exist"), ((".", "--budget", "0"), "budget is 0")],
 )
 def test_what_a_user_can_get_wrong_is_said_in_one_sentence(cli, tmp_path, args, says):
     result = cli("shrink", *args, cwd=tmp_path)
@@ -112,7 +112,7 @@ def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(cli, failing, mo
     (folder / "plan.json").write_bytes((cwd / run["run_dir"] / "plan.json").read_bytes())
     monkeypatch.chdir(cwd)
     # On any machine, this budget allows only the first attempt.
-    assert cli("shrink", "failures/one", "--budget-s", "0.000001").returncode == 1
+    assert cli("shrink", "failures/one", "--budget", "0.000001").returncode == 1
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
     assert "Failed checks" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]
@@ -124,7 +124,7 @@ def test_a_folder_that_cannot_be_written_keeps_its_plan(cli, failing, tmp_path, 
     record = corpus.FailureRecord(suite="s", signature=run["signature"], since="", found_by="")
     saved = corpus.save(tmp_path / "failures", record, read_plan(cwd / run["run_dir"] / "plan.json"))
     monkeypatch.setattr(improvement, "improve", mock.Mock(side_effect=SetupError("it is read-only")))
-    done = cli("shrink", saved.directory, "--budget-s", "0.000001", cwd=tmp_path)
+    done = cli("shrink", saved.directory, "--budget", "0.000001", cwd=tmp_path)
     assert done.returncode == 1, done
     assert "keeps its plan (it is read-only)" in done.stdout
 

@@ -13,7 +13,7 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.archive import listing, packing, prune
-from splitbrain.harness.record import store as runs
+from splitbrain.harness.record import files
 from tests.tiers import failing_plan
 
 SETTINGS = {"nodes": 3, "rate_hz": 150, "time_limit_s": 3, "keys": 2, "faults": ("partition-leader",)}
@@ -59,7 +59,7 @@ def test_the_list_follows_what_becomes_of_runs(cli, store):
     results = store / "20260103T000000-good3/results.json"
     results.write_text("{")
     (store / "20260104T000000-good4/results.json").unlink()
-    with runs.under_way(store / "20260104T000000-good4"):
+    with files.under_way(store / "20260104T000000-good4"):
         assert listing.rows(store)[2].state == "running"
     assert [row.state for row in listing.rows(store)] == [
         "valid",
@@ -76,7 +76,7 @@ def test_tidying_up_keeps_every_failure(cli, store):
     prune = ("store", "prune", "--store", store, "--passes", 3, "--size", "1kB")
     assert "would remove 20260102T000000-good2" in cli(*prune, "--dry-run").stdout
     assert len(names(store)) == 6
-    with runs.under_way(store / "20260106T000000-good6"):
+    with files.under_way(store / "20260106T000000-good6"):
         (store / "20260106T000000-good6/results.json").unlink()
         out = cli(*prune).stdout
     assert names(store) == ["good6", "bad"]

@@ -10,7 +10,8 @@ import networkx as nx
 import pytest
 
 import splitbrain
-from splitbrain.checkers import Op, linear, write_history
+from splitbrain.checkers import Op, linear
+from splitbrain.checkers.interpret.files import write_history
 from tests.tiers import STALE_READ, stale_read_run
 
 SHORT = ["--time-limit", "3", "--rate", "50", "--nodes", "3", "--seed", "1"]
@@ -135,20 +136,8 @@ def test_slow_libraries_are_imported_only_when_needed(command, needs_networkx):
     program = f"import sys; from splitbrain.harness.cli import main; print(main({command}), *sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     code, *modules = done.stdout.splitlines()[-1].split()
-    assert (code, "splitbrain._networkx" in modules, "hypothesis" in modules) == ("0", needs_networkx, False)
+    assert (code, "networkx" in modules, "hypothesis" in modules) == ("0", needs_networkx, False)
     assert command[0] == "run" or "networkx" not in modules
-
-
-@pytest.mark.integration
-def test_a_confirmation_loads_only_part_of_networkx_and_leaves_the_library_whole():
-    program = f"""
-import sys, splitbrain
-verdict = splitbrain.check({str(history_file(last_read=1))!r})
-assert verdict.confirmation.counterexample and "networkx" not in sys.modules
-import networkx
-assert isinstance(verdict.digraph(), networkx.DiGraph) and networkx.find_cycle(verdict.digraph())
-"""
-    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 @pytest.mark.integration

@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[3]
-#: The commits of 0.10.0 and 0.11.0.
-RELEASES = ("1cfa17a6", "b80663d9")
+RELEASE = "4f0d933f"  # the last one, 0.12.0
 UNPACKED = ROOT / "build" / "releases"
 COMPILE = "import hatch_build, pathlib; here = pathlib.Path.cwd(); hatch_build.install_kernels(here, here)"
 _unpacking = threading.Lock()
@@ -25,6 +24,7 @@ class MissingCommit(Exception):
 class Outcome(NamedTuple):
     code: int
     cpu_s: float  # without the start of Python
+    output: str = ""
 
 
 def require(commit):
@@ -70,9 +70,9 @@ class Version:
         except IndexError:
             server = self._start_server()
         print(json.dumps([arguments, str(folder)]), file=server.stdin, flush=True)
-        outcome = Outcome(*json.loads(server.stdout.readline()))
+        code, cpu_s = json.loads(server.stdout.readline())
         self._idle_servers.append(server)
-        return outcome
+        return Outcome(code, cpu_s, (folder / "output.txt").read_text(errors="replace"))
 
     def _start_server(self):
         source = source_of(self.commit) if self.commit else ROOT

@@ -27,6 +27,17 @@ ONLY_MEMBERS = {
     "History": {"lines", "operations", "source", "model", "initial", "checkers", "format", "notes", "truncated",
                 "of", "with_lines", "where"},
     "Host": {"name", "address", "storage", "files", "exits", "skew_us", "signal"},
+    "Plan": {"version", "seed", "config", "nodes", "network", "ops", "faults", "final", "liveness"},
+    "Budget": {"configurations", "bytes_max", "seconds"},
+    "Config": {*splitbrain.Config.__struct_fields__, "replace"} - {"assume_fixed_primary", "covered_sites"},
+    "Ran": {"seed", "valid", "lines", "ops", "faults", "notes", "trace", "events", "error", "reached", "nodes",
+            "sim_seconds", "assert_valid"},
+}  # fmt: skip
+#: These members serve splitbrain itself.
+HIDDEN_MEMBERS = {
+    "Verdict": {"at", "anomaly_names", "named_anomalies", "failing_index", "core", "further", "has_disagreement",
+                "with_unchecked"},
+    "Sim": {"claims", "capture", "expected_crashes", "conditions", "programs"},
 }  # fmt: skip
 LINE_WIDTH = 110
 
@@ -54,14 +65,7 @@ def _parsed(module: str) -> griffe.Module:
 def _definition(module: str, name: str) -> griffe.Object:
     """Follow the imports of a name to its definition."""
     members = _parsed(module).members
-    if name not in members:
-        (wildcard,) = (member for key, member in members.items() if key.endswith("*"))
-        return _definition(wildcard.target_path, name)
     member = members[name]
-    if isinstance(member, griffe.Attribute) and isinstance(
-        member.value, griffe.ExprName
-    ):  # another name's alias
-        return _definition(module, member.value.name)
     return _definition(*member.target_path.rsplit(".", 1)) if member.is_alias else member
 
 
@@ -83,9 +87,8 @@ def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
     lineage = [_definition(base.__module__, base.__name__) for base in reversed(ours)]
     members = {key: member for base in lineage for key, member in base.members.items()}
     meanings = dict(pair for base in lineage for pair in _attribute_meanings(base))
-    if name in ONLY_MEMBERS:
-        members = {key: member for key, member in members.items() if key in ONLY_MEMBERS[name]}
-        meanings = {key: meaning for key, meaning in meanings.items() if key in ONLY_MEMBERS[name]}
+    members = {key: member for key, member in members.items() if _is_shown(name, key)}
+    meanings = {key: meaning for key, meaning in meanings.items() if _is_shown(name, key)}
     yield _python(_constructor(name, cls, members))
     yield from _docstring(definition)
     public = {key: member for key, member in members.items() if not key.startswith("_")}
@@ -97,6 +100,12 @@ def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
         yield "It also has all members of [`System`](#splitbrainsystem)."
     else:
         yield from _members(name, public, meanings)
+
+
+def _is_shown(class_name: str, member: str) -> bool:
+    return member in ONLY_MEMBERS.get(class_name, (member,)) and member not in HIDDEN_MEMBERS.get(
+        class_name, ()
+    )
 
 
 def _members(name: str, public: dict[str, griffe.Object], meanings: dict[str, str]) -> Iterator[str]:
@@ -115,7 +124,11 @@ def _constructor(name: str, cls: type, members: dict[str, griffe.Object]) -> str
         return _signature(name, members["__init__"]).removesuffix(" -> None")
     if not (issubclass(cls, msgspec.Struct | tuple) or dataclasses.is_dataclass(cls)):
         return f"class {name}"
-    fields = [field for field in inspect.signature(cls).parameters.values() if not field.name.startswith("_")]
+    fields = [
+        field
+        for field in inspect.signature(cls).parameters.values()
+        if not field.name.startswith("_") and _is_shown(name, field.name)
+    ]
     positional = [field.name for field in fields if field.kind != field.KEYWORD_ONLY]
     keywords = [field.name for field in fields if field.kind == field.KEYWORD_ONLY]
     return f"{name}({', '.join([*positional, '*', *keywords] if keywords else positional)})"

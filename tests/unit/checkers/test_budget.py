@@ -10,9 +10,10 @@ from dataclasses import replace
 
 import pytest
 
-from splitbrain.checkers import Budget, History, Op, budget, write_history
+from splitbrain.checkers import Budget, History, Op, budget
 from splitbrain.checkers.check import check
 from splitbrain.checkers.interpret import scanning
+from splitbrain.checkers.interpret.files import write_history
 from splitbrain.checkers.judge import catalogue
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.verdict import Verdict

@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.check import call_of
-from splitbrain.checkers.history import CheckerCallError, HistoryError
+from splitbrain.checkers.history import CheckerCall, CheckerCallError, HistoryError
 from splitbrain.checkers.interpret.files import read_history
-from splitbrain.checkers.judge.catalogue import CHECKERS, CheckerCall, checkers_that_know, run_checker
+from splitbrain.checkers.judge.catalogue import CHECKERS, checkers_that_know, run_checker
 
 
 def history(*asked):

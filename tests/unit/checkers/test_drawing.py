@@ -7,8 +7,8 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable
-from splitbrain.checkers.verdict import drawing
-from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
+from splitbrain.checkers.verdict import drawing, figures
+from splitbrain.checkers.verdict.figures import Arrow, Box, Figure
 
 
 def stale(key="x"):
@@ -85,7 +85,7 @@ def test_any_figure_is_sound(seed):
         text = rng.choice(('write "<&>"', "read -> " + "x" * 60, "cas 1 to 2"))
         boxes.append(Box(n, rng.choice("0123"), text, rng.choice(("ok", "info", "mismatch")), call, ret))
     kinds = ("real time", "saw", "forced", "start")
-    places = [drawing.START, *(box.index for box in boxes)]
+    places = [figures.START, *(box.index for box in boxes)]
     arrows = tuple(
         Arrow(
             rng.choice(places), rng.choice(places[1:]), rng.choice(kinds), "<because>", in_circle=n % 2 == 0

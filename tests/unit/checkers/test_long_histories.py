@@ -19,7 +19,7 @@ from splitbrain.checkers.transactions import causal
 from splitbrain.checkers.transactions import check as transactions
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 from splitbrain.checkers.verdict import Verdict, excerpts
-from splitbrain.checkers.verdict.drawing import Box, Figure
+from splitbrain.checkers.verdict.figures import Box, Figure
 from tests.tiers import cases
 
 BENCHMARKS = Path(__file__).parents[3] / "benchmarks"

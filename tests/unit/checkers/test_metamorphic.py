@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from splitbrain import check
-from splitbrain.checkers import MODELS
 from splitbrain.checkers.judge.catalogue import CHECKERS
+from splitbrain.checkers.models import MODELS
 from tests.support import etcd_reports
 from tests.support.history_files import LAYOUTS, Timed, as_json_lines, outcome_of
 from tests.tiers import cases

@@ -15,7 +15,9 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, read_history
 from splitbrain.checkers.formats import archives, nesting, unpack
-from splitbrain.checkers.interpret.files import DIGITS_MAX, FORMATS, decode_line, parse_history
+from splitbrain.checkers.interpret.detection import FORMATS
+from splitbrain.checkers.interpret.files import DIGITS_MAX, parse_history
+from splitbrain.checkers.interpret.native import decode_line
 from splitbrain.checkers.judge.decision import judge
 
 PAIR = (

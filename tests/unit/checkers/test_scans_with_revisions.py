@@ -9,8 +9,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from splitbrain.checkers import History, HistoryError, Op, Operation, model_by_name
+from splitbrain.checkers import History, HistoryError, Op, model_by_name
 from splitbrain.checkers.check import check
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.linear.linearization import linearizations

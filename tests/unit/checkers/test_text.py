@@ -10,16 +10,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.checkers.verdict import drawing
+from splitbrain.checkers.verdict import drawing, figures
 from splitbrain.checkers.verdict.text import one_line, shell_command
 
 HOSTILE = "</text><script>&\"'\\\0\x1b[2J\x9b\r\u202e\ud800\uffff"
 
 
 def test_drawings_are_well_formed_and_printable():
-    box = drawing.Box(0, HOSTILE, HOSTILE, "ok", 0, 1)
-    arrow = drawing.Arrow(drawing.START, 0, "saw", HOSTILE, True)
-    figure = drawing.Figure(HOSTILE, HOSTILE, (box,), (arrow,), (HOSTILE,))
+    box = figures.Box(0, HOSTILE, HOSTILE, "ok", 0, 1)
+    arrow = figures.Arrow(figures.START, 0, "saw", HOSTILE, True)
+    figure = figures.Figure(HOSTILE, HOSTILE, (box,), (arrow,), (HOSTILE,))
     svg = drawing.svg(figure)
     assert svg.isprintable()
     assert one_line(HOSTILE) in [element.text for element in ET.fromstring(svg)]

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from splitbrain.checkers.formats.nesting import DEPTH_MAX
 from splitbrain.harness import config, plan
 from splitbrain.harness.commands import init
-from splitbrain.harness.config import toml_files
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import settings as nightly
 from splitbrain.harness.plan import documents
@@ -101,21 +100,11 @@ def test_an_error_in_a_fault_plan_names_its_line(file, text, message):
 
 
 @pytest.mark.parametrize(
-    "nested",
-    [
-        lambda depth: "a = " + "[" * depth + "]" * depth,
-        lambda depth: "a = " + "{a = " * depth + "1" + "}" * depth,
-        lambda depth: "a" + ".a" * depth + " = 1",
-        lambda depth: "a" + ".a" * 50 + " = " + "[" * (depth - 50) + "]" * (depth - 50),
-    ],
+    "text", ["a = " + "[" * 2000 + "]" * 2000, "a = " + "{a = " * 2000 + "1" + "}" * 2000], ids=len
 )
-def test_the_depth_of_a_configuration(file, nested):
-    strings = "s = ['" + "[." * 200 + '\', """\n' + '[."' * 200 + ' """]  # ' + "[." * 200
-    assert "a" in config.read_toml(file(f"{strings}\n{nested(toml_files.CONFIG_DEPTH_MAX)}"))
-    for depth in (toml_files.CONFIG_DEPTH_MAX + 1, 20_000):
-        with pytest.raises(ConfigError, match=r"deeper than 100 levels") as error:
-            config.read_toml(file(f"{strings}\n{nested(depth)}"))
-        assert "line 3" in str(error.value)
+def test_a_configuration_that_is_nested_too_deeply(file, text):
+    with pytest.raises(ConfigError, match="nested too deeply"):
+        config.read_toml(file(text))
 
 
 def test_the_depth_of_a_plan(file, stored_plan):
@@ -134,7 +123,6 @@ def test_the_sizes_of_documents(file, stored_plan, stored, monkeypatch):
     monkeypatch.setattr(documents, "PLAN_BYTES_MAX", 8 << 10)
     monkeypatch.setattr(documents, "FAULT_PLAN_BYTES_MAX", 1 << 10)
     for read, text, size, limit in (
-        (config.read_toml, "keys = 2 #", toml_files.CONFIG_BYTES_MAX, "1 MiB"),
         (plan.read, stored_plan, 8 << 10, "8 KiB"),
         (documents.read_faults, f"[{KILL}]", 1 << 10, "1 KiB"),
     ):
@@ -166,7 +154,7 @@ def test_the_longest_name_of_a_suite(file):
 
 def test_how_far_a_plan_reaches_past_its_time_limit(file, stored_plan):
     def reaching(extra_us, extra_ms):
-        fields, last_s = json.loads(stored_plan), 1 + int(plan.BEYOND_S_MAX)
+        fields, last_s = json.loads(stored_plan), 1 + int(plan.model.BEYOND_S_MAX)
         fields["ops"][-1]["at_us"] = last_s * 10**6 + extra_us
         fields["faults"] = [json.loads(KILL) | {"stop_ms": last_s * 1000 + extra_ms}]
         return plan.read(file(json.dumps(fields)))

@@ -12,7 +12,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, encode_header, encode_op
-from splitbrain.checkers.verdict.drawing import Box, Figure
+from splitbrain.checkers.verdict.figures import Box, Figure
 from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.legacy import deaths_of

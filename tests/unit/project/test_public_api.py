@@ -30,13 +30,15 @@ def test_type_checkers_are_told_the_places_from_which_names_come(package):
             if isinstance(getattr(package, name.asname or name.name), types.ModuleType):
                 told[name.asname or name.name] = f"{module}.{name.name}:"
             else:
-                told[name.asname or name.name] = module if name.asname is None else f"{module}:{name.name}"
+                told[name.asname or name.name] = (
+                    module if name.asname in (None, name.name) else f"{module}:{name.name}"
+                )
     assert told == package._PLACES
-    assert sorted({*told, "__version__"} & {*package.__all__, *told}) == sorted(package.__all__)
 
 
 def test_every_name_is_there():
     names = set(splitbrain.__all__) - {"__version__"}
+    assert names == set(splitbrain._PLACES)
     assert names <= set(dir(splitbrain))
     with pytest.raises(AttributeError, match="no attribute 'nothing'"):
         splitbrain.nothing  # noqa: B018
@@ -56,7 +58,6 @@ def test_nothing_is_loaded_before_it_is_used():
 @pytest.mark.long
 def test_the_blocks_of_the_page_run(tmp_path, monkeypatch):
     """One after the other, as a reader would type them."""
-    pytest.importorskip("hypothesis")
     monkeypatch.chdir(tmp_path)
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     assert len(blocks) >= 4

@@ -20,6 +20,7 @@ from typing import TypeVar
 import msgspec
 
 import splitbrain
+from splitbrain.harness.record.files import write_atomically
 from splitbrain.nemesis.linux import backend
 
 T = TypeVar("T")
@@ -38,9 +39,7 @@ def get_or_measure(key: str, measure: Callable[[], T], result_type: type[T]) -> 
     result = measure()
     with contextlib.suppress(OSError):  # without a writable cache, it is measured again next time
         file.parent.mkdir(parents=True, exist_ok=True)
-        temporary = file.with_suffix(f".{os.getpid()}")
-        temporary.write_bytes(msgspec.json.encode(result))
-        temporary.replace(file)
+        write_atomically(file, msgspec.json.encode(result))
         oldest_first = sorted(file.parent.glob("abilities-*"), key=lambda path: path.stat().st_mtime)
         for old in oldest_first[:-FILES_MAX]:
             old.unlink()

@@ -21,7 +21,7 @@ from typing import IO, Any, NamedTuple, cast
 
 import msgspec
 
-from splitbrain.harness.clusters.docker.compression import uncompressed
+from splitbrain.checkers.formats.compression import uncompressed
 from splitbrain.harness.clusters.docker.tags import full_name
 from splitbrain.harness.clusters.virtual.images.layer_store import SMALL_FILES, LayerError, LayerStore
 from splitbrain.harness.clusters.virtual.images.layers import Unpacker

@@ -25,8 +25,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from splitbrain.checkers.formats.compression import damage_errors
 from splitbrain.harness.clusters.docker import images
-from splitbrain.harness.clusters.docker.compression import DECOMPRESSION_ERRORS
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     connect_engine,
@@ -43,12 +43,11 @@ SAVE_TIMEOUT_S = 1800  # the engine writes the whole archive before it sends any
 QUIET_WAIT_S = 2.0  # a longer wait for the cache's lock is reported
 RECORD, ROOT, LAYERS, PARTIAL = "image.json", "root", "layers", "partial"
 ENTRY_PATTERN = "[0-9a-f]" * 64
-_READ_ERRORS = (
+_READ_ERRORS: tuple[type[Exception], ...] = (
     ValueError,
-    EOFError,
     OSError,
     tarfile.TarError,
-    *DECOMPRESSION_ERRORS,
+    *damage_errors(),
     msgspec.MsgspecError,
     RecursionError,
 )

@@ -6,11 +6,12 @@ import zipfile
 
 import pytest
 
-from splitbrain.checkers import Budget, HistoryError, read_history, write_history
+from splitbrain.checkers import Budget, HistoryError, read_history
 from splitbrain.checkers.check import check
 from splitbrain.checkers.etcd import replay
 from splitbrain.checkers.etcd.check import check_etcd
 from splitbrain.checkers.interpret import etcd
+from splitbrain.checkers.interpret.files import write_history
 from splitbrain.checkers.interpret.parsed_origin import parsed_history
 from tests.support.etcd_reports import COMPACTED, FUTURE, Server, generate, is_linearizable, put, txn, write
 from tests.tiers import cases

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import HistoryError, parse_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.interpret.files import decode_line
+from splitbrain.checkers.interpret.native import decode_line
 
 WRITE = [{"process": 0, "type": kind, "f": "write", "value": 1} for kind in ("invoke", "ok")]
 

@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from splitbrain.checkers import HistoryError, check_linearizable, default_model, parse_history
+from splitbrain.checkers import HistoryError, check_linearizable, parse_history
+from splitbrain.checkers.judge.choice import default_model
 
 PREFIXES = {
     "that Porcupine keeps": "INFO  jepsen.util - ",

@@ -10,13 +10,13 @@ from splitbrain.checkers import (
     HistoryError,
     Op,
     check_linearizable,
-    default_model,
     encode_header,
     encode_op,
     parse_history,
     read_history,
 )
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, show, thaw
+from splitbrain.checkers.judge.choice import default_model
 
 
 def lines(*rows):

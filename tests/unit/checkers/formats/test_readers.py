@@ -10,17 +10,10 @@ import zipfile
 import msgspec
 import pytest
 
-from splitbrain.checkers import (
-    HistoryError,
-    Op,
-    check_linearizable,
-    default_model,
-    encode_op,
-    parse_history,
-    read_history,
-)
+from splitbrain.checkers import HistoryError, Op, check_linearizable, encode_op, parse_history, read_history
 from splitbrain.checkers.check import check
 from splitbrain.checkers.formats import unpack
+from splitbrain.checkers.judge.choice import default_model
 
 LINES = [
     Op(0, 10, 0, "invoke", "write", "x", 1),
@@ -125,16 +118,10 @@ def test_notations(text):
     ("name", "write"),
     [
         ("utf-8 with a mark", lambda text: text.encode("utf-8-sig")),
-        ("utf-16 of PowerShell", lambda text: text.encode("utf-16")),
-        ("utf-16, big end first", lambda text: b"\xfe\xff" + text.encode("utf-16-be")),
-        ("utf-16 without a mark", lambda text: text.encode("utf-16-le")),
-        ("utf-32", lambda text: text.encode("utf-32")),
         ("lines of Windows", lambda text: text.replace("\n", "\r\n").encode()),
-        ("lines of old Macs", lambda text: text.replace("\n", "\r").encode()),
         ("gzip", lambda text: gzip.compress(text.encode())),
         ("bzip2", lambda text: bz2.compress(text.encode())),
         ("xz", lambda text: lzma.compress(text.encode())),
-        ("utf-16 in gzip", lambda text: gzip.compress(text.encode("utf-16"))),
     ],
 )
 @pytest.mark.parametrize("notation", ["lines", "EDN", "CSV", "an array over many lines"])
@@ -143,6 +130,22 @@ def test_encodings(tmp_path, name, write, notation):
     file = tmp_path / name
     file.write_bytes(write(TEXTS[notation]))
     assert told(read_history(file)) == EXPECTED
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-be"])
+@pytest.mark.parametrize("stored", [bytes, gzip.compress])
+@pytest.mark.parametrize("notation", ["lines", "EDN", "CSV"])
+def test_another_encoding_gets_one_message(tmp_path, encoding, stored, notation):
+    (tmp_path / "h").write_bytes(stored(TEXTS[notation].encode(encoding)))
+    with pytest.raises(HistoryError, match=r"line 1 is not UTF-8 .*save the file as UTF-8"):
+        read_history(tmp_path / "h")
+
+
+@pytest.mark.parametrize("notation", ["lines", "EDN", "CSV"])
+def test_lines_that_end_in_carriage_returns_are_not_read_as_one(tmp_path, notation):
+    (tmp_path / "h").write_bytes(TEXTS[notation].replace("\n", "\r").encode())
+    with pytest.raises(HistoryError, match="carriage returns"):
+        read_history(tmp_path / "h")
 
 
 def test_zstd(tmp_path):
@@ -166,7 +169,7 @@ def test_damaged_archives(tmp_path):
 def test_an_encoding_that_nobody_can_know():
     """The line and the byte are named, and what to do."""
     text = TEXTS["EDN"].encode("latin-1")
-    with pytest.raises(HistoryError, match=r"line 6 is not UTF-8 \(.*xf6.*iconv -f"):
+    with pytest.raises(HistoryError, match=r"line 6 is not UTF-8 \(.*xf6.*save the file as UTF-8"):
         parse_history(text)
     with pytest.raises(HistoryError, match=r"line 6 .*not UTF-8"):
         parse_history(

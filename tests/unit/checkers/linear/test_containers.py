@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from splitbrain.checkers import History, Op, Operation, check_linearizable, model_by_name
+from splitbrain.checkers import History, Op, check_linearizable, model_by_name
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE
 from splitbrain.checkers.linear import containers
 from splitbrain.checkers.linear.containers import decide, smallest

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.linear import explain, oracle
-from splitbrain.checkers.linear.explain import LINES_MAX
+from splitbrain.checkers.linear.explain.text import LINES_MAX
 from splitbrain.checkers.linear.explain.weakening import weaken
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import effect_of

@@ -6,18 +6,10 @@ import sys
 
 import pytest
 
-from splitbrain.checkers import (
-    Budget,
-    History,
-    HistoryError,
-    Inconsistent,
-    Op,
-    Verdict,
-    check_linearizable,
-    check_stats,
-    merge,
-    model_by_name,
-)
+from splitbrain.checkers import Budget, History, HistoryError, Op, Verdict, check_linearizable, model_by_name
+from splitbrain.checkers.models.effects import Inconsistent
+from splitbrain.checkers.verdict import merge
+from splitbrain.checkers.workloads.stats import check_stats
 
 
 def history(*rows, key=None):

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers import History, Inconsistent, Op, check_linearizable, linearizations, model_by_name
+from splitbrain.checkers import History, Op, check_linearizable, linearizations, model_by_name
 from splitbrain.checkers.linear.problem import groups_of
+from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.plugins.own_code import module_from_file
 
 FUZZ = module_from_file(Path(__file__).parents[4] / "benchmarks" / "linearizability_fuzz.py")

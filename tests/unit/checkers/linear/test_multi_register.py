@@ -10,7 +10,8 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.linear.transactions import decide
-from splitbrain.checkers.models import ANYTHING, MultiRegister
+from splitbrain.checkers.models import MultiRegister
+from splitbrain.checkers.models.registers import ANYTHING
 from splitbrain.checkers.workloads.groups import check_multi_register
 from tests.tiers import cases
 

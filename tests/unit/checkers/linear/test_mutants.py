@@ -13,9 +13,9 @@ from unittest import mock
 
 import pytest
 
-from splitbrain import checkers
-from splitbrain.checkers import Operation, model_by_name
+from splitbrain.checkers import model_by_name
 from splitbrain.checkers.compiled import zones
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear import problem, registers, search
 from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.oracle import is_linearizable
@@ -193,7 +193,6 @@ def test_the_originals_are_not_caught():
 def test_random_seeds_do_not_depend_on_hashes():
     """Seeds are strings, which `random` takes the same way everywhere."""
     assert random.Random("x 1").random() == random.Random("x 1").random()
-    assert sorted(checkers.__all__, key=lambda name: (not name.isupper(), name)) == checkers.__all__
 
 
 def test_the_mutants_of_the_long_tier_still_fit_the_search():

@@ -11,12 +11,12 @@ from splitbrain.checkers import (
     HistoryError,
     Op,
     check_linearizable,
-    default_model,
     encode_header,
     encode_op,
     model_by_name,
     parse_history,
 )
+from splitbrain.checkers.judge.choice import default_model
 from splitbrain.checkers.judge.stream import check_stream
 from splitbrain.checkers.linear import online
 from tests.mutants import mutant

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers import History, HistoryError, Op, Operation, check_linearizable, model_by_name
+from splitbrain.checkers import History, HistoryError, Op, check_linearizable, model_by_name
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import revisions
 from splitbrain.checkers.linear.oracle import is_linearizable

@@ -6,7 +6,8 @@ import random
 import msgspec
 import pytest
 
-from splitbrain.checkers import Operation, check_linearizable, model_by_name, read_history
+from splitbrain.checkers import check_linearizable, model_by_name, read_history
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import Map
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem

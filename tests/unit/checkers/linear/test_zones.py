@@ -7,17 +7,10 @@ from collections import Counter
 import msgspec
 import pytest
 
-from splitbrain.checkers import (
-    History,
-    Op,
-    Operation,
-    check_linearizable,
-    encode_op,
-    model_by_name,
-    parse_history,
-)
+from splitbrain.checkers import History, Op, check_linearizable, encode_op, model_by_name, parse_history
 from splitbrain.checkers.compiled import zones
 from splitbrain.checkers.compiled.zones import FITS, NOT_UNIQUE, UNPLACED, VIOLATION, check_order
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.interpret.in_memory import history_of
 from splitbrain.checkers.linear.columns import columns_of, from_events
 from splitbrain.checkers.linear.explain import impossibility

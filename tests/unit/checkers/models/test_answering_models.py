@@ -8,7 +8,8 @@ from collections import Counter
 
 import pytest
 
-from splitbrain.checkers import History, HistoryError, Inconsistent, Op, check_linearizable, model_by_name
+from splitbrain.checkers import History, HistoryError, Op, check_linearizable, model_by_name
+from splitbrain.checkers.models.effects import Inconsistent
 
 A, R, PUT = "acquire", "release", "versioned-put"
 

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 
 import pytest
 
-from splitbrain.checkers import Budget, Effect, History, Inconsistent, Op, check_linearizable
+from splitbrain.checkers import Budget, History, Op, check_linearizable
 from splitbrain.checkers.check import check
 from splitbrain.checkers.history.values import FALSE
 from splitbrain.checkers.linear.linearization import linearizations
+from splitbrain.checkers.models.effects import Effect, Inconsistent
 from splitbrain.checkers.models.validation import ModelError
 
 ROWS = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", 1)]
@@ -216,7 +217,7 @@ def test_what_is_no_history(history):
 def test_a_model_is_named_by_its_file(tmp_path):
     """`splitbrain.check` takes the names that the command line takes, and a stored header may have."""
     (tmp_path / "mine.py").write_text(
-        "from splitbrain.checkers import Inconsistent\n\n\nclass Ones:\n    name = 'ones'\n\n"
+        "from splitbrain import Inconsistent\n\n\nclass Ones:\n    name = 'ones'\n\n"
         "    def initial(self):\n        return 1\n\n"
         "    def step(self, state, operation):\n"
         "        return state if operation.result == 1 else Inconsistent('is no one')\n"

@@ -13,7 +13,8 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers import History, HistoryError, Op
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.transactions import transactions_of
 from splitbrain.checkers.transactions.isolation import MODELS, forbids, violated
 from splitbrain.checkers.transactions.list_append import check_list_append

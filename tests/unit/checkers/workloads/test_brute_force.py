@@ -6,7 +6,8 @@ import random
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import run_checker
 
 
 class Rows:

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
-from splitbrain.checkers.judge.catalogue import CHECKERS, CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import CHECKERS, run_checker
 
 
 def history(*rows):

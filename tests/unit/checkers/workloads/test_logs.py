@@ -8,7 +8,8 @@ import random
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import run_checker
 
 # -- the machine -----------------------------------------------------------------------------------------------
 #

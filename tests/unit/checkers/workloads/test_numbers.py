@@ -9,7 +9,8 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.subjects import run_task

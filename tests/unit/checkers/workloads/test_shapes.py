@@ -7,8 +7,8 @@ import json
 import pytest
 
 from splitbrain.checkers import HistoryError, encode_header, parse_history
-from splitbrain.checkers.history import CheckerCallError
-from splitbrain.checkers.judge.catalogue import CHECKERS, CheckerCall, run_checker
+from splitbrain.checkers.history import CheckerCall, CheckerCallError
+from splitbrain.checkers.judge.catalogue import CHECKERS, run_checker
 
 
 def check(name, *rows, initial=None, **options):

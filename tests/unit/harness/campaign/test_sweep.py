@@ -362,7 +362,9 @@ def test_a_log_gets_a_line_of_progress_a_minute(monkeypatch, capsys):
     display = sweep_display.SweepDisplay(tally, 1000, Console())
     for seed in range(150):
         now_s[0] += 1
-        display.announce(tally.add(Result(seed, "valid")))
+        result = Result(seed, "valid")
+        tally.add(result)
+        display.announce(result)
     assert capsys.readouterr().out.splitlines() == [
         "60 of 1000 seeds in 60 s; about 16 minutes left",
         "120 of 1000 seeds in 120 s; about 15 minutes left",

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 import types
+from ipaddress import IPv4Network
 from pathlib import Path
 
 import msgspec
@@ -240,7 +241,7 @@ def test_addresses_are_dialled_only_where_the_network_of_the_run_is_seen(monkeyp
     asked = planned("kill")
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
     monkeypatch.setattr(docker, "connect_engine", lambda: types.SimpleNamespace(close=lambda: None))
-    monkeypatch.setattr(addresses, "read_routing_table", lambda: "")
+    monkeypatch.setattr(addresses, "routes", list)
     monkeypatch.setattr("splitbrain.harness.clusters.docker.machines.connect_engine", docker.connect_engine)
     cluster = docker.create(asked, RaftDriver(), tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as others_node:
@@ -254,10 +255,10 @@ def test_addresses_are_dialled_only_where_the_network_of_the_run_is_seen(monkeyp
 def test_a_subnet_that_somebody_took_at_the_same_moment_is_refused(monkeypatch):
     box = RunContainers(None)
     box.bridge, box._subnet = "lo", "10.92.0"
-    route = "\npodman1 00005C0A 00000000 0001 0 0 0 00FFFFFF 0 0 0"
-    monkeypatch.setattr(addresses, "read_routing_table", lambda: route.replace("podman1", "lo"))
+    route = addresses.Route("podman1", IPv4Network("10.92.0.0/24"))
+    monkeypatch.setattr(addresses, "routes", lambda: [route._replace(device="lo")])
     assert box.are_addresses_local()
-    monkeypatch.setattr(addresses, "read_routing_table", lambda: route)
+    monkeypatch.setattr(addresses, "routes", lambda: [route])
     with pytest.raises(
         SetupError, match=r"subnet 10\.92\.0\.0/24 was taken by podman1 .*start the run again"
     ):
@@ -276,16 +277,6 @@ def test_limits_that_the_engine_would_drop_are_refused(able, monkeypatch, option
     said[ability] = False
     with pytest.raises(ConfigError, match=r"has no effect with this Docker engine.*control groups v2"):
         docker.check(limited)
-
-
-def test_an_sdk_that_cannot_speak_to_any_engine_is_named(monkeypatch):
-    def refuse(**_options):
-        raise OSError("Error while fetching server API version: Not supported URL scheme http+docker")
-
-    monkeypatch.setattr("docker.DockerClient.from_env", refuse)
-    monkeypatch.setattr("docker.__version__", "7.0.0")
-    with pytest.raises(SetupError, match=r"the Docker SDK 7\.0\.0 does not work.*pip install 'docker>=7\.2'"):
-        connect_engine()
 
 
 def test_compose_rejects_pauses_on_an_engine_without_a_freezer(able, monkeypatch):

@@ -1,6 +1,7 @@
 """Images are unpacked as Docker would, and a hostile or damaged archive changes nothing outside the cache."""
 
 import gzip
+import importlib
 import os
 import shutil
 import struct
@@ -15,7 +16,7 @@ from tests.support.image_archives import TIME_S, OciLayout, accounts, entry, wri
 if sys.platform != "linux":
     pytest.skip("images need Linux", allow_module_level=True)
 
-from splitbrain.harness.clusters.docker.compression import zstd
+
 from splitbrain.harness.clusters.virtual.images import cache, layer_store, tree
 
 
@@ -155,6 +156,9 @@ def test_users_are_looked_up_as_docker_does(unpack):
 
 def content_of(file, *names):
     return (cache.from_archive(file, names).root / "a").read_text()
+
+
+zstd = importlib.import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
 
 
 def zstd_in_frames(data):

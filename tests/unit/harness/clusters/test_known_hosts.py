@@ -6,12 +6,12 @@ import socket
 import subprocess
 import threading
 
+import paramiko
 import pytest
 
 from splitbrain.harness.clusters.ssh.connections import pool_for
 from splitbrain.harness.errors import ConfigError, SetupError
 
-paramiko = pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(

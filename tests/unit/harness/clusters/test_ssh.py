@@ -11,24 +11,21 @@ import pytest
 from splitbrain.harness.clusters.ssh import site as ssh_site
 from splitbrain.harness.clusters.ssh.hosts import parse_host
 from splitbrain.harness.clusters.ssh.site import HostFacts, Site
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux.network import Staying
-
-pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
 
 
 @pytest.fixture
 def settings(monkeypatch, tmp_path):
+    if shutil.which("ssh") is None:
+        pytest.skip("no ssh; on Debian: apt-get install openssh-client")
     monkeypatch.setenv("HOME", str(tmp_path))
     file = tmp_path / ".ssh" / "config"
     file.parent.mkdir()
     return file
 
 
-@pytest.mark.parametrize("has_client", [True, False])
-def test_what_a_node_does_not_say_stands_in_the_configuration_of_ssh(settings, monkeypatch, has_client):
-    if not has_client:
-        monkeypatch.setenv("PATH", "")
+def test_what_a_node_does_not_say_stands_in_the_configuration_of_ssh(settings):
     key = settings.with_name("key-ann")
     key.touch()
     settings.write_text(
@@ -45,7 +42,6 @@ def test_what_a_node_does_not_say_stands_in_the_configuration_of_ssh(settings, m
         parse_host("far")
 
 
-@pytest.mark.skipif(shutil.which("ssh") is None, reason="no ssh; on Debian: apt-get install openssh-client")
 def test_include_match_and_host_key_settings_mean_what_they_mean_to_ssh(settings):
     known, included = settings.with_name("lab-hosts"), settings.with_name("lab.conf")
     known.touch()
@@ -61,10 +57,9 @@ def test_include_match_and_host_key_settings_mean_what_they_mean_to_ssh(settings
     assert (other.port, other.accepts_new_key) == (22, False)
 
 
-def test_an_include_that_cannot_be_followed_is_not_ignored(settings, monkeypatch):
+def test_a_machine_without_openssh_is_told_to_install_it(monkeypatch):
     monkeypatch.setenv("PATH", "")
-    settings.write_text("Include lab.conf\n")
-    with pytest.raises(ConfigError, match="uses Include, which needs the program ssh"):
+    with pytest.raises(SetupError, match="install OpenSSH's client"):
         parse_host("db1")
 
 
@@ -103,7 +98,6 @@ def test_connections_outlive_the_healing_of_the_network():
     assert not issubclass(Site, Staying)
 
 
-@pytest.mark.parametrize("has_client", [True, False])
 @pytest.mark.parametrize(
     ("value", "names"),
     [
@@ -113,9 +107,7 @@ def test_connections_outlive_the_healing_of_the_network():
         ('~/.ssh/missing "~/.ssh/a b" %d/.ssh/%k-%p', ["a b", "db1-22"]),
     ],
 )
-def test_user_known_hosts_file_replaces_the_default(settings, monkeypatch, has_client, value, names):
-    if not has_client:
-        monkeypatch.setenv("PATH", "")
+def test_user_known_hosts_file_replaces_the_default(settings, value, names):
     for name in ("known_hosts", "a", "a b", "db1-22"):
         settings.with_name(name).touch()
     settings.write_text(value and f"UserKnownHostsFile {value}\n")

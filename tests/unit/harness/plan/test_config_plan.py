@@ -96,9 +96,16 @@ def test_bad_files_are_named(tmp_path, text, sentence):
     assert str(file) in str(caught.value)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_as_editors_and_shells_of_windows_write_them(tmp_path, encoding):
-    """Configuration, plan and fault plan, with a byte-order mark or in UTF-16."""
+@pytest.mark.parametrize("read", [configs.read_toml, plans.read])
+def test_a_file_in_another_encoding_gets_one_message(tmp_path, read):
+    (tmp_path / "file").write_text("nodes = 3", encoding="utf-16")
+    with pytest.raises(ConfigError, match="save the file as UTF-8"):
+        read(tmp_path / "file")
+
+
+def test_files_with_a_byte_order_mark(tmp_path):
+    """Configuration, plan and fault plan, as editors of Windows write them."""
+    encoding = "utf-8-sig"
     (tmp_path / "c.toml").write_text("nodes = 3\ntime_limit_s = 1.0\n", encoding=encoding)
     config = configs.load(tmp_path / "c.toml", {})
     assert config.nodes == 3

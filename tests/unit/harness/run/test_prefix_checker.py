@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from splitbrain.checkers.judge.catalogue import CheckerCall
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness import plan as plans
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config

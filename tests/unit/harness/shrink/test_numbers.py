@@ -7,8 +7,6 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.shrink import edits, numbers
 
-pytestmark = pytest.mark.skipif(not numbers.AVAILABLE, reason="needs hypothesis")
-
 
 @pytest.fixture
 def plan():
