@@ -109,7 +109,7 @@ class Register:
         return _REGISTER_STEPS[str(code[0])](state, code)
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """See `checkers.models.protocol.misfit`."""
         if self.register_code(operation) is not None:
             return None
         if operation.f == "cas" and self.cas:
@@ -178,7 +178,7 @@ class ReportingKv:
         return Effect.GENERAL if _reports_previous(operation) else self.register.effect(operation)
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """See `checkers.models.protocol.misfit`."""
         return self.register.misfit(operation)
 
     def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
@@ -267,7 +267,7 @@ class StringKv:
         return isinstance(result, str) and result.startswith(state)
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """See `checkers.models.protocol.misfit`."""
         if operation.f in READS:
             is_text = isinstance(operation.result, str | None)
             return (
@@ -349,7 +349,7 @@ class MultiRegister:
         return Map(sorted(values.items(), key=lambda pair: show(pair[0])))
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """See `checkers.models.protocol.misfit`."""
         steps = _transaction(operation)
         if steps is not None and all(
             _without_colon(step[0]) in {"read", "r", "write", "w"} for step in steps

@@ -22,7 +22,7 @@ BREAKS = {
         f"splitbrain.{owner}.{member}"
         for owner, members in {
             "Budget": "before_reading seconds_left started*",
-            "Config": "assume_fixed_primary cluster_kind compose_files covered_sites has_containers is_scenario repeat*",
+            "Config": "assume_fixed_primary cluster_kind compose_files covered_sites has_* is_scenario repeat*",
             "Plan": "*_* disk profile reseed revision",
             "Ran": "broken_at checks crashed_at_us injections late model orders record with_checks*",
             "Sim": "capture claims conditions expected_crashes programs",

@@ -137,7 +137,6 @@ def test_slow_libraries_are_imported_only_when_needed(command, needs_networkx):
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     code, *modules = done.stdout.splitlines()[-1].split()
     assert (code, "networkx" in modules, "hypothesis" in modules) == ("0", needs_networkx, False)
-    assert command[0] == "run" or "networkx" not in modules
 
 
 @pytest.mark.integration

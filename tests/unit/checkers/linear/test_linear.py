@@ -60,7 +60,7 @@ def test_a_stale_read_is_told_in_a_circle():
 def test_the_text_does_not_depend_on_the_hash_seed():
     """Byte for byte the same under any PYTHONHASHSEED."""
     program = (
-        "from splitbrain.checkers import *\n"
+        "from splitbrain.checkers import History, Op, check_linearizable\n"
         "rows=[(0,'invoke','write','a'),(1,'invoke','write','b'),(2,'invoke','cas',['a','c']),(0,'ok','write','a'),"
         "(1,'ok','write','b'),(2,'ok','cas',['a','c']),(3,'invoke','read',None),(3,'ok','read','a'),"
         "(4,'invoke','read',None),(4,'ok','read','b')]\n"

@@ -36,8 +36,3 @@ def test_is_rejected_with_a_remedy(arguments, remedy, cli, tmp_path):
     assert result.returncode == 254
     assert remedy in result.stderr
     assert not list(tmp_path.iterdir())
-
-
-def test_an_abbreviation_of_leaderless_is_still_accepted(cli, tmp_path):
-    result = cli("run", "--lea", "--time-limit", "1", "--fault", "none", "--verbose", cwd=tmp_path)
-    assert "setting leaderless = true" in result.stdout

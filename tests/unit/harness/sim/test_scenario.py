@@ -10,6 +10,7 @@ import pytest
 from splitbrain.harness import scenario as scenarios
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.scenario import faults as scenario_faults
+from splitbrain.harness.scenario.execute import length
 from splitbrain.harness.sim.world import World
 
 
@@ -130,7 +131,7 @@ def fitted_lengths(scenario, seed):
     world = World(seed)
     for name in ("n1", "n2", "n3"):
         world.host(name, idle)
-    events = scenario_faults.fit_faults(world, ["partition"], scenarios.length(scenario))
+    events = scenario_faults.fit_faults(world, ["partition"], length(scenario))
     return [(event.stop_ms - event.start_ms) / 1000 for event in events]
 
 
