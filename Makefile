@@ -28,7 +28,7 @@ KERNELS := $(wildcard checkers/compiled/*.py)
 TRACER := $(wildcard nemesis/linux/tracer/*.[ch])
 CLANG_FORMAT ?= clang-format-14
 
-CORE_TESTS := $(foreach part,clusters elections log membership options progress quorum reads replication snapshots stability \
+CORE_TESTS := $(foreach part,admission clusters elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
 .PHONY: run verdict constraints docker test test-integration test-system test-long test-corpus compare cover check site pictures format clean

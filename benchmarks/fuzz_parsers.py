@@ -45,6 +45,7 @@ with atheris.instrument_imports(include=["splitbrain"], exclude=OTHERS):
     from splitbrain.raft.peers import Hello, Inbound, InboundConnections
     from splitbrain.raft.wal import CorruptLog, Wal
     from tests.support.raft_in_memory import MemoryDisk, MemoryTransport, serving
+    from tests.support.raft_snapshots import restore, snapshot_of
 
 SEPARATOR = b"\xc1\xc1"  # between the frames of an input; msgpack never uses this byte
 SEGMENT = "wal-0000000000000001"
@@ -97,11 +98,11 @@ def snapshot(data):
     disk.files[name] = b"raft-snapshot 1\n" + (body if data[:1] == b"r" else frame(body))
     store, copy = KeyValue(), KeyValue()
     try:
-        store.restore(Wal(disk).load().snapshot.data)
+        restore(store, Wal(disk).load().snapshot.data)
     except (CorruptLog, api.BadSnapshot):
         return
-    copy.restore(store.snapshot())
-    assert copy.snapshot() == store.snapshot()
+    restore(copy, snapshot_of(store))
+    assert snapshot_of(copy) == snapshot_of(store)
     store.apply(encode_clock(10**12))
 
 

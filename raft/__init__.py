@@ -8,10 +8,12 @@ The code is meant to be read beside the Raft paper and Ongaro's thesis; numbers 
     core/reads.py                     ReadIndex, lease reads, follower reads (thesis 6.4)
     core/snapshots.py                 snapshots (7)
     core/membership.py, core/base.py  joint consensus (6)
+    core/admission.py                 founding a cluster, and nodes that have lost their disks
     core/ready.py, node.py            the order in which the core's decisions must be carried out
     api.py, kv.py, keys.py            requests, revisions, transactions
     sessions.py                       exactly-once writes (thesis 6.3)
     leases.py, clock.py, watches.py   leases, time as part of the log, watches
+    snapshotter.py                    taking and installing snapshots in steps
     wal.py, file_storage.py           the disk
     server.py, http.py, security.py   sockets, HTTP, TLS, signals
     invariants.py, bugs/, explore/    invariants, seeded bugs, the model checker

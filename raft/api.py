@@ -189,7 +189,8 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
     event yet, the response comes with the first one, or empty after `wait_ms`. If the store has discarded the events,
     the response is Compacted.
 
-    Any node serves watches from its applied state. Events are in order and without gaps, but late on an isolated node.
+    Any node serves watches from its applied state. Events are in order and without gaps. A node that has long been
+    out of contact with its cluster responds Refused.
     """
 
     key: str

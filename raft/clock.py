@@ -5,9 +5,15 @@ Theory of operation
     has applied. A leader's timestamp is the value of that clock when its term began, plus the time elapsed since on its
     own monotonic clock (as in LogCabin). So the clocks of two machines are never compared, and wall clocks play no
     part. The clock stops while there is no leader, so a client does not lose a lease that it could not renew then.
+
+    A new leader loses the time since the last timestamp. So while a lease or session exists, an idle leader logs the
+    time by itself. It does so often at first, because leaders that have just changed tend to change again.
 """
 
 from __future__ import annotations
+
+STAMP_INTERVAL_US_MAX = 2_000_000
+_STAMPS_PER_TERM_AGE = 8  # so a leader that fails loses at most about an eighth of its term
 
 
 class ClusterClock:
@@ -19,10 +25,11 @@ class ClusterClock:
     520
     """
 
-    __slots__ = ("_cluster_base_us", "_local_base_us", "_term")
+    __slots__ = ("_cluster_base_us", "_local_base_us", "_term", "_term_start_us")
 
     def __init__(self, now_us: int) -> None:
         self._term = -1
+        self._term_start_us = 0  # by the cluster's time
         self._cluster_base_us = 0  # the cluster's time at the local time `_local_base_us`
         self._local_base_us = now_us
 
@@ -33,7 +40,13 @@ class ClusterClock:
         In all methods, `now_us` is the node's own monotonic time.
         """
         if term != self._term:
-            self._term, self._cluster_base_us, self._local_base_us = term, clock_us, now_us
+            self._term, self._local_base_us = term, now_us
+            self._cluster_base_us = self._term_start_us = max(1, clock_us)  # the timestamp 0 stands for none
+
+    def next_stamp_us(self, clock_us: int, interval_us_min: int) -> int:
+        """Return the cluster's time at which the leader should log the time, if `clock_us` is the last that it has."""
+        interval_us = min((clock_us - self._term_start_us) // _STAMPS_PER_TERM_AGE, STAMP_INTERVAL_US_MAX)
+        return clock_us + max(interval_us_min, interval_us)
 
     def applied(self, clock_us: int, now_us: int) -> None:
         """Advance to the time of the applied log, if that is later."""

@@ -20,8 +20,7 @@ _REMEDIES = {
     errno.EDQUOT: "raise the quota or remove other files, and start this server again",
     errno.EFBIG: "raise the limit on the size of files (ulimit -f), and start this server again",
     errno.EMFILE: "raise the limit on open files (ulimit -n), and start this server again",
-    errno.EIO: "the device is failing: move the data to another one, or remove this member and add it again with an "
-    "empty directory",
+    errno.EIO: "the device is failing: move the data to another one, or start this server with an empty directory",
     errno.EROFS: "mount its file system such that it can be written, or name a directory that can be written",
     errno.EACCES: "give this server's user read and write permission on it and its files",
     errno.EPERM: "give this server's user read and write permission on it and its files",

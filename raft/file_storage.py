@@ -17,7 +17,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Protocol
 
-from splitbrain.raft.core import Record, Saved, SaveEntries, SaveSnapshot
+from splitbrain.raft.core import Record, Saved, SaveEntries, SaveSnapshot, SnapshotPart
 from splitbrain.raft.wal import Disk, Wal
 
 _SMALL_BATCH_ENTRIES = 4
@@ -159,4 +159,5 @@ def _run_job(job: Callable[[], None], on_finished: Callable[[BaseException | Non
 def _is_small(records: Sequence[Record]) -> bool:
     """Whether a batch is small enough to be written in the event loop."""
     entries = sum(len(record.entries) for record in records if isinstance(record, SaveEntries))
-    return entries <= _SMALL_BATCH_ENTRIES and not any(isinstance(record, SaveSnapshot) for record in records)
+    has_snapshot = any(isinstance(record, (SaveSnapshot, SnapshotPart)) for record in records)
+    return entries <= _SMALL_BATCH_ENTRIES and not has_snapshot

@@ -14,11 +14,8 @@ HEADER_BYTES = _HEADER.size
 FRAME_BYTES_MAX = 1 << 30
 
 
-def _checksum(length: int, *parts: bytes | memoryview) -> int:
-    checksum = zlib.crc32(length.to_bytes(4, "little"))
-    for part in parts:
-        checksum = zlib.crc32(part, checksum)
-    return checksum
+def _checksum(length: int, body: bytes) -> int:
+    return zlib.crc32(body, zlib.crc32(length.to_bytes(4, "little")))
 
 
 def frame(body: bytes) -> bytes:
@@ -26,22 +23,16 @@ def frame(body: bytes) -> bytes:
 
     >>> frame(b"abc")[8:]
     b'abc'
-    """
-    return header_of(body) + body
-
-
-def header_of(*parts: bytes) -> bytes:
-    """Compute the header of a frame whose body is these parts, without joining them.
 
     Raises:
         OSError: the body is longer than `unframe` accepts.
     """
-    length = sum(map(len, parts))
+    length = len(body)
     if length > FRAME_BYTES_MAX:
         raise OSError(
             errno.EFBIG, f"{length} bytes are too many for a file of the log; at most {FRAME_BYTES_MAX}"
         )
-    return _HEADER.pack(length, _checksum(length, *parts))
+    return _HEADER.pack(length, _checksum(length, body)) + body
 
 
 def unframe(data: bytes, offset: int) -> tuple[bytes, int] | None:

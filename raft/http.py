@@ -44,6 +44,7 @@ from splitbrain.raft.api import (
     Unknown,
     Watch,
 )
+from splitbrain.raft.browsers import reject_web_page
 from splitbrain.raft.http1 import Answer, Call, Http1, Refusal, Respond
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import (
@@ -138,11 +139,12 @@ class HttpFront:
         return None
 
     def _authorize(self, call: Call) -> None:
-        token = self._server.settings.token
-        if not token or call.path in _OPEN_PATHS:
+        settings = self._server.settings
+        if settings.token and token_matches(settings.token, call.headers.get("authorization", "")):
             return
-        if not token_matches(token, call.headers.get("authorization", "")):
+        if settings.token and call.path not in _OPEN_PATHS:
             raise Refusal(401, "this needs the header Authorization: Bearer and the token of this cluster")
+        reject_web_page(call.headers, settings)
 
     def _route(self, call: Call) -> Answer:
         """Answer a request that is no command of the store. These paths, except /v1/log, work with and without /v1."""

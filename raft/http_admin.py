@@ -98,6 +98,7 @@ class Admin:
                 "learners": core.config.learners,
                 "is_changing": core.is_changing_config,
             },
+            "is_blank": core.blank_id != 0,
             "snapshot_index": core.snapshot.index if core.snapshot else 0,
             "first_index": core.log.offset + 1,
             "clock_us": node.machine.clock_us,

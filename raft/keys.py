@@ -15,7 +15,7 @@ import itertools
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -29,7 +29,9 @@ PAGE_BYTES_MAX = 2 << 20  # of the records or events in one response
 EVENT_NAMES_BYTES_MAX = 16 << 20  # of the keys and lease names in all kept events
 _BULK_DELETIONS = 100  # see `Keys.expect`
 _LARGE_BYTES = 64 << 10
+_WORK_BYTES_PER_RECORD = 100  # in a snapshot, a record takes as much time as so many more bytes
 
+_T = TypeVar("_T")
 Load = Callable[[bytes], Json]  # turns a stored value into part of a reply
 
 
@@ -190,11 +192,18 @@ class Keys:
             self.compacted = self.revision
             changed = itertools.islice(changed, excess, None)
         for key in changed:
-            event = _stored_event(self.revision, key, self.records.get(key))
-            self._events.append(event)
-            self.events_bytes += _size(event)
-            self._event_names_bytes += _names_bytes(event)
+            self._add_event(_stored_event(self.revision, key, self.records.get(key)))
         self._before.clear()
+        self._trim_events()
+
+    def _add_event(self, event: StoredRecord) -> None:
+        self._events.append(event)
+        self.events_bytes += _size(event)
+        self._event_names_bytes += _names_bytes(event)
+
+    def limit_events(self, events_max: int, events_bytes_max: int) -> None:
+        """Change the limits on the changes that are kept."""
+        self._events_max, self._events_bytes_max = events_max, events_bytes_max
         self._trim_events()
 
     def _trim_events(self) -> None:
@@ -279,16 +288,60 @@ class Keys:
         records = [_stored(key, record) for key, record in self.records.items()]
         return StoredKeys(self.revision, self.compacted, records, list(self._events))
 
-    def restore(self, stored: StoredKeys) -> None:
-        """Replace the state with that of a snapshot."""
-        self.revision, self.compacted, self._order = stored.revision, stored.compacted, None
-        self.records = {record.key: _restored(record) for record in stored.records}
-        # Copied, because a decoded raw value holds on to the whole snapshot.
-        self._events = deque(_copied(event) for event in stored.events)
-        self.events_bytes = sum(map(_size, self._events))
-        self._event_names_bytes = sum(map(_names_bytes, self._events))
-        self.size_bytes = sum(name_bytes(key) + record_bytes(record) for key, record in self.records.items())
+    def fits_one_step(self, step_bytes: int) -> bool:
+        """Whether all records and events together are a single batch."""
+        count = len(self.records) + len(self._events)
+        size_bytes = self.size_bytes + self.events_bytes + self._event_names_bytes
+        return size_bytes + _WORK_BYTES_PER_RECORD * count <= step_bytes
+
+    def batches(self, step_bytes: int) -> tuple[Iterator[list[StoredRecord]], Iterator[list[StoredRecord]]]:
+        """Return the present records and events in batches, which later changes do not affect.
+
+        Records are immutable, so this copies only references.
+        """
+        records = map(_stored, _draining(list(self.records)), _draining(list(self.records.values())))
+        return _batched(records, step_bytes), _batched(list(self._events), step_bytes)
+
+    def load_records(self, batch: list[StoredRecord], previous: Keys) -> None:
+        """Add records of a snapshot. Those that are equal in the `previous` state share its memory."""
+        for stored in batch:
+            record, known = _restored(stored), previous.records.get(stored.key)
+            self._replace(stored.key, None, known if known == record else record)
+
+    def load_events(self, batch: list[StoredRecord]) -> None:
+        """Add events of a snapshot."""
+        for event in batch:
+            self._add_event(_copied(event))  # a decoded raw value holds on to the whole snapshot
         self._trim_events()
+
+
+def _draining(items: list[_T]) -> Iterator[_T]:
+    """Yield the items in order, and drop each from the list, so that no later step has to free them all."""
+    items.reverse()
+    while items:
+        yield items.pop()
+
+
+def _batched(records: Iterable[StoredRecord], step_bytes: int) -> Iterator[list[StoredRecord]]:
+    batch: list[StoredRecord] = []
+    size = 0
+    for record in records:
+        batch.append(record)
+        size += len(record.key) + len(record.value) + len(record.lease) + _WORK_BYTES_PER_RECORD
+        if size >= step_bytes:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
+
+
+def release(records: dict[str, Record], step_bytes: int) -> Iterator[None]:
+    """Free the records of a replaced state, and yield after each batch but the last."""
+    count = 1 + step_bytes // _WORK_BYTES_PER_RECORD
+    while len(records) > count:
+        for _ in range(count):
+            records.popitem()
+        yield
 
 
 def page_of(found: Iterable[tuple[str, Record]]) -> list[tuple[str, Record]]:

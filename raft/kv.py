@@ -1,7 +1,7 @@
 """The replicated state machine: string keys, JSON values, revisions, leases, client sessions (thesis 6.3).
 
 Rules of this module
-    1. `apply` depends only on the state and the bytes of the entry, never on a clock, randomness or the order of a
+    1. `apply` depends only on the state and the bytes of the entry, never on a clock, a setting, or the order of a
        set. So all nodes that apply the same log have the same state, and the same `digest`.
     2. Entries that need the time carry their leader's timestamp (`raft.clock`). Leases and sessions that are due by
        then expire before the entry's command runs.
@@ -20,10 +20,9 @@ Terms
 from __future__ import annotations
 
 import hashlib
-import io
 import operator
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, islice
 from typing import Any
 
 import msgspec
@@ -74,13 +73,12 @@ from splitbrain.raft.keys import (
     record_bytes,
 )
 from splitbrain.raft.leases import LeaseTable, StoredLease
-from splitbrain.raft.limits import Cost, LimitExceeded
+from splitbrain.raft.limits import Cost, LimitExceeded, TableLimits
 from splitbrain.raft.sessions import Sessions, StoredSessions, is_opened
 
 RANGE_MAX = 10_000  # records of a range, or events of a watch, in one reply
 _US_PER_MS = 1_000
-_STREAMED_BYTES_MIN = 4 << 20  # from this size on, a snapshot is encoded in batches
-_BATCH_BYTES = 1 << 20
+_BETWEEN_LISTS = b"],["  # the line of a snapshot that ends the records, and begins the events
 
 
 class Clock(msgspec.Struct, frozen=True, array_like=True, tag="clock"):
@@ -97,12 +95,13 @@ class _Logged(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Limited(_Logged, frozen=True, array_like=True):
-    """A logged request with a quota. Every entry is decoded as this type, so an entry without a quota has 0.
+    """A logged request with limits. Every entry is decoded as this type, so an entry without a quota has 0.
 
     Limits can reject only an entry that has a quota; `raft.limits` explains why.
     """
 
     quota_bytes: int = 0
+    table_limits: TableLimits | None = None
 
 
 class _State(msgspec.Struct):
@@ -113,21 +112,27 @@ class _State(msgspec.Struct):
     leases: list[StoredLease]
     clock_us: int
     named: int
+    table_limits: TableLimits | None = None
 
 
 _encode = msgspec.json.Encoder().encode
 _decode_logged = msgspec.json.Decoder(_Limited).decode
 _decode_state = msgspec.json.Decoder(_State).decode
+_decode_batch = msgspec.json.Decoder(list[StoredRecord]).decode
 
 
-def encode_command(request: Request, clock_us: int = 0, quota_bytes: int = 0) -> bytes:
-    """Encode a request as the data of a log entry, with the cluster's time and the quota if these are given.
+def encode_command(
+    request: Request, clock_us: int = 0, quota_bytes: int = 0, table_limits: TableLimits | None = None
+) -> bytes:
+    """Encode a request as the data of a log entry, with the cluster's time and the limits if these are given.
 
     >>> encode_command(Request("c1", 7, Cas("x", 1, 2)))
     b'["c1",7,["cas","x",1,2]]'
     """
-    if quota_bytes:
-        return canonical(_Limited(request.client, request.seq, request.command, clock_us, quota_bytes))
+    if quota_bytes or table_limits is not None:
+        return canonical(
+            _Limited(request.client, request.seq, request.command, clock_us, quota_bytes, table_limits)
+        )
     if clock_us:
         return canonical(_Logged(request.client, request.seq, request.command, clock_us))
     return canonical(request)
@@ -169,21 +174,22 @@ class KeyValue:
     Done(value=1, mod_revision=1, revision=1)
 
     Attributes:
+        own_limits: the server's settings, which apply until the log has given `table_limits`.
+        has_used_own_limits: a request was applied under `own_limits` since the last snapshot.
         raw_replies: large replies hold values as `msgspec.Raw`; for a host that only encodes them.
     """
 
-    __slots__ = ("_cost", "_leases_max", "_named", "clock_us", "keys", "leases", "raw_replies", "sessions")
+    __slots__ = (
+        "_cost", "_named", "clock_us", "has_used_own_limits", "keys", "leases", "own_limits", "raw_replies",
+        "sessions", "table_limits",
+    )  # fmt: skip
 
-    def __init__(
-        self,
-        sessions_max: int = 10_000,
-        leases_max: int = 10_000,
-        events_max: int = 10_000,
-        events_bytes_max: int = 64 << 20,
-    ) -> None:
-        self._leases_max = leases_max
-        self.keys = Keys(events_max, events_bytes_max)
-        self.sessions = Sessions(sessions_max)
+    def __init__(self, own_limits: TableLimits = TableLimits()) -> None:  # noqa: B008 - it is immutable
+        self.own_limits = own_limits
+        self.table_limits: TableLimits | None = None
+        self.has_used_own_limits = False
+        self.keys = Keys(own_limits.watch_events_max, own_limits.watch_events_bytes_max)
+        self.sessions = Sessions(own_limits.sessions_max)
         self.leases = LeaseTable()
         self.clock_us = 0
         self._named = 0  # how many names of leases and sessions have been generated
@@ -195,18 +201,29 @@ class KeyValue:
     def apply(self, data: bytes) -> Response:
         """Apply one entry and return the client's response. A duplicate request gets the cached response instead."""
         logged: Any = _decode_logged(data)
+        if logged.table_limits is not None:
+            self._adopt_limits(logged.table_limits)
         if logged.clock_us:
             self.advance(logged.clock_us)
         if type(logged.command) is Clock:
             return Done()
+        if self.table_limits is None:
+            self.has_used_own_limits = True
         answer = self._answered(logged)
         if answer is None:
             if is_opened(logged.client):
                 self.sessions.touch(logged.client, self.clock_us)
             answer = self._execute_within_limits(logged)
             self.keys.commit()
-            self.sessions.remember(logged, answer)
+            # A full table may have room at the retry. Versions that logged no limits cached the rejection too.
+            if type(answer) is not Refused or self.table_limits is None:
+                self.sessions.remember(logged, answer)
         return answer
+
+    def _adopt_limits(self, table_limits: TableLimits) -> None:
+        self.table_limits = table_limits
+        self.sessions.limit(table_limits.sessions_max)
+        self.keys.limit_events(table_limits.watch_events_max, table_limits.watch_events_bytes_max)
 
     def _execute_within_limits(self, logged: Any) -> Response:
         """Execute a request. At a limit, roll it back; if it has no quota, keep its writes but drop the reply."""
@@ -449,7 +466,7 @@ class KeyValue:
         leases, lease = self.leases.leases, command.lease
         if lease in leases:
             return Mismatch(self._lease_as_json(lease, self.clock_us), revision=self.keys.revision)
-        if len(leases) >= self._leases_max:
+        if len(leases) >= (self.table_limits or self.own_limits).leases_max:
             return Refused("there are too many leases")
         name = lease or self._name("lease-")
         self.leases.grant(name, command.ttl_ms * _US_PER_MS, self.clock_us)
@@ -582,50 +599,71 @@ class KeyValue:
 
     # -- snapshots and digests ---------------------------------------------------------------------
 
-    def snapshot(self) -> bytes:
-        """Encode the whole state. Without the sessions, a retry after a restore would be applied twice."""
-        state = self._stored()
-        if self.keys.size_bytes + self.keys.events_bytes < _STREAMED_BYTES_MIN:
-            return _encode(state)
-        # msgspec allocates 1.5 times the size of its output, and crashes the process if that fails. So write the same
-        # JSON as `_encode(state)` piece by piece.
-        keys, out = state.keys, io.BytesIO()
-        out.write(b'{"keys":[%d,%d' % (keys.revision, keys.compacted))
-        for records in (keys.records, keys.events):
-            out.write(b",[")
-            out.writelines(_encoded_in_batches(records))
-            out.write(b"]")
-        # The other fields continue the same JSON object, so their opening brace is cut off.
-        rest = {name: getattr(state, name) for name in state.__struct_fields__ if name != "keys"}
-        out.writelines((b"],", memoryview(_encode(rest))[1:]))
-        return out.getvalue()
+    def snapshot(self, step_bytes: int) -> Iterator[bytes]:
+        """Capture the whole state, and return its JSON in pieces of about `step_bytes`, which are encoded on demand.
 
-    def _stored(self) -> _State:
-        return _State(
-            self.keys.stored(),
-            self.sessions.stored(),
-            self.leases.stored(),
-            self.clock_us,
-            self._named,
-        )
+        Without the sessions, a retry after a restore would be applied twice. A large state has a line for each batch
+        of records or events, so that `load` can find them without parsing:
 
-    def restore(self, data: bytes) -> None:
-        """Replace the state with the result of an earlier `snapshot`.
+            {"keys":[9,0,[
+            ["a",1,1,1,1,""],["b",2,2,2,1,""]
+            ,["c",3,3,3,1,""]
+            ],[
+            ["c",3,3,3,1,""]
+            ]],"sessions":...}
+        """
+        self.has_used_own_limits = False
+        if self.keys.fits_one_step(step_bytes):
+            return iter([_encode(self._stored(self.keys.stored()))])
+        outline = _encode(self._stored(StoredKeys(self.keys.revision, self.keys.compacted, [], [])))
+        head, _, tail = outline.partition(_BETWEEN_LISTS)
+        records, events = self.keys.batches(step_bytes)
+        return chain([head], _lines(records), [b"\n" + _BETWEEN_LISTS], _lines(events), [b"\n" + tail])
+
+    def _stored(self, keys: StoredKeys) -> _State:
+        sessions, leases = self.sessions.stored(), self.leases.stored()
+        return _State(keys, sessions, leases, self.clock_us, self._named, self.table_limits)
+
+    def load(self, data: bytes, previous: KeyValue) -> Iterator[None]:
+        """Fill this new state machine from a snapshot, and yield after each batch. It is to replace `previous`.
 
         Raises:
             BadSnapshot: the data cannot be decoded.
         """
-        try:
-            state = _decode_state(data)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise BadSnapshot(f"the snapshot holds no state of the store ({error})") from None
-        self.keys.restore(state.keys)
+        head_end, tail_start = data.find(b"\n"), data.rfind(b"\n")
+        outline = data if head_end < 0 else data[:head_end] + _BETWEEN_LISTS + data[tail_start:]
+        state: _State = _decoded(_decode_state, outline)
+        if state.table_limits is not None:
+            self._adopt_limits(state.table_limits)
+        self.keys.revision, self.keys.compacted = state.keys.revision, state.keys.compacted
         self.sessions.restore(state.sessions)
         self.leases.restore(state.leases)
         self.clock_us, self._named = state.clock_us, state.named
-        # A stored lease does not list its keys, so attach them from their records.
-        for key, record in self.keys.records.items():
-            self.leases.move(key, "", record.lease)
+        self._load_records(state.keys.records, previous)
+        self.keys.load_events(state.keys.events)
+        has_passed_records = False
+        end = head_end
+        while end < tail_start:
+            start, end = end + 1, data.find(b"\n", end + 1)
+            line = data[start:end].removeprefix(b",")
+            if line == _BETWEEN_LISTS:
+                has_passed_records = True
+            elif has_passed_records:
+                self.keys.load_events(_decoded(_decode_batch, b"[%b]" % line))
+            else:
+                self._load_records(_decoded(_decode_batch, b"[%b]" % line), previous)
+            yield
+
+    def _load_records(self, batch: list[StoredRecord], previous: KeyValue) -> None:
+        self.keys.load_records(batch, previous.keys)
+        for record in batch:  # a stored lease does not list its keys
+            if record.lease:
+                self.leases.move(record.key, "", record.lease)
+
+    def restore(self, loaded: KeyValue) -> None:
+        """Replace the state with that of a machine that has loaded a snapshot."""
+        self.keys, self.sessions, self.leases = loaded.keys, loaded.sessions, loaded.leases
+        self.clock_us, self._named, self.table_limits = loaded.clock_us, loaded._named, loaded.table_limits
 
     def parts(self) -> dict[str, Any]:
         """Return the whole state as named parts, which are equal on nodes that have applied the same log."""
@@ -659,15 +697,19 @@ _HANDLERS: Mapping[type, str] = {
 _Decided = tuple[bool, list[Any]]
 
 
-def _encoded_in_batches(records: list[StoredRecord]) -> Iterator[bytes | memoryview]:
-    """Encode the members of a JSON array, without its brackets."""
-    first = size = 0
-    for end, record in enumerate(records, 1):
-        size += len(record.key) + len(record.value)
-        if size >= _BATCH_BYTES or end == len(records):
-            yield b"," if first else b""
-            yield memoryview(_encode(records[first:end]))[1:-1]
-            first, size = end, 0
+def _lines(batches: Iterator[list[StoredRecord]]) -> Iterator[bytes]:
+    """Encode the members of a JSON array, without its brackets, with a line for each batch."""
+    start = b"\n"
+    for batch in batches:
+        yield start + memoryview(_encode(batch))[1:-1]
+        start = b"\n,"
+
+
+def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
+    try:
+        return decode(text)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise BadSnapshot(f"the snapshot holds no state of the store ({error})") from None
 
 
 def _read_bytes(key: str, record: Record) -> int:

@@ -11,7 +11,11 @@ Theory of operation
     acknowledged entries beyond the limits, whose writes must survive a replay of the log. Such an entry is applied
     whole, but its reads stop at the limit and its reply is dropped.
 
-    A leader also omits the quota where `may_exceed` proves that no limit is in reach. So the log of a small store keeps
+    The sizes of the tables (`TableLimits`) are settings of each server, but replicas must reject and evict alike. So
+    a leader writes its own into the first request of its term, and they become part of the replicated state. Only
+    entries of versions up to 0.12, which logged none, are applied under the server's own.
+
+    A leader omits the quota where `may_exceed` proves that no limit is in reach. So the log of a small store keeps
     the format that earlier versions can read.
 """
 
@@ -36,6 +40,15 @@ _ENTRY_BYTES_PER_KEY_MIN = 10  # no command that creates a key is shorter
 
 _encode = msgspec.json.Encoder().encode
 _parse = msgspec.json.Decoder().decode
+
+
+class TableLimits(msgspec.Struct, frozen=True, array_like=True):
+    """The limits on the tables of the state machine; see the options of the same names."""
+
+    sessions_max: int = 10_000
+    leases_max: int = 10_000
+    watch_events_max: int = 10_000
+    watch_events_bytes_max: int = 64 << 20
 
 
 class LimitExceeded(Exception):

@@ -18,7 +18,8 @@ Theory of operation
     may commit or overwrite.
 
     Leases and sessions expire through log entries. When the next one is due, the leader proposes an entry that carries
-    the cluster's time, and every node expires it on applying that entry. Any node serves watches.
+    the cluster's time, and every node expires it on applying that entry. Any node serves watches, unless it has long
+    been out of contact. Snapshots are taken and installed in steps (`raft.snapshotter`).
 
 Traces
     `observer(event, **fields)`, if given, receives these events:
@@ -29,13 +30,16 @@ Traces
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
-from splitbrain.raft import limits
+import msgspec
+
+from splitbrain.raft import limits, logs
 from splitbrain.raft.api import READS, NotLeader, Query, Refused, Reply, Request, Unknown, Watch
 from splitbrain.raft.clock import ClusterClock
 from splitbrain.raft.core import (
@@ -43,22 +47,31 @@ from splitbrain.raft.core import (
     Core,
     Entry,
     EntryKind,
+    HardState,
     InstallSnapshot,
     Leader,
     Message,
     Options,
     Ready,
     Record,
+    Saved,
     SaveSnapshot,
     Snapshot,
+    SnapshotPart,
     TruncateFrom,
 )
 from splitbrain.raft.host import Host, Timer
 from splitbrain.raft.kv import KeyValue, encode_clock, encode_command, needs_clock
+from splitbrain.raft.limits import TableLimits
+from splitbrain.raft.snapshotter import Snapshotter
 from splitbrain.raft.watches import Watches
 
 DEFAULTS = Options()
 _COMMAND = EntryKind.COMMAND  # a member of an enum is slow to look up
+_FOREIGN_WARNINGS_MAX = 3
+_SNAPSHOT_PAUSE_US = 100  # between two steps of a snapshot, so that other events come first
+_ISOLATED_TIMEOUTS_MAX = 10  # election timeouts out of contact, after which a node serves no watches
+_OUT_OF_CONTACT = Refused("this server is out of contact with its cluster, or was removed; watch on another")
 
 
 class Status(NamedTuple):
@@ -101,6 +114,9 @@ class _Read(NamedTuple):
 class Node:
     """One member of a cluster. Call `start`, then pass it messages and requests. A crashed node is simply dropped.
 
+    `is_founder` is for a simulator that knows what a server cannot: an empty disk was never lost, and `peers` never
+    change. Such a node is not blank (`raft.core.admission`), and does not log the first membership.
+
     Seeded bugs override `core_class`, `machine_class` and `forced_options` (see `raft.bugs`).
     """
 
@@ -117,19 +133,24 @@ class Node:
         observer: Callable[..., None] | None = None,
         *,
         joining: bool = False,
+        is_founder: bool = False,
     ) -> None:
         self.name = name
         # A joining node starts outside the cluster, and learns the members from the leader that adds it.
         self.members = () if joining else tuple(sorted({*peers, name}))
+        self._is_founder = is_founder
         self.host = host
         self.options = options = replace(options, **self.forced_options) if self.forced_options else options
         self.observer = observer
         self.machine = self.machine_class(
-            options.sessions_max,
-            options.leases_max,
-            options.watch_events_max,
-            options.watch_events_bytes_max,
+            TableLimits(
+                options.sessions_max,
+                options.leases_max,
+                options.watch_events_max,
+                options.watch_events_bytes_max,
+            )
         )
+        self._snapshotter = Snapshotter(self.machine, options, self._schedule_snapshot_step)
         # The cluster's time: it advances by timestamps in the log, so that all nodes agree on it (`raft.clock`).
         self.clock = ClusterClock(host.now_us())
         self.watches = Watches(host, self.machine, options.watches_max)
@@ -145,8 +166,12 @@ class Node:
         self._held: deque[tuple[int, Sequence[Message]]] = deque()
         self._batches_written = 0  # batches passed to the storage
         self._batches_durable = 0  # batches that are synced
+        self._snapshot_batch = 0  # the batch with a part of a snapshot, until it is durable
+        self._limits_term = 0  # the last term in which this node has logged its `TableLimits`
+        self._current_us = host.now_us()  # when it was last seen to be up to date
         self._syncing = False
         self._in_turn = False
+        self._foreign_warnings_left = _FOREIGN_WARNINGS_MAX
         self._timer: Timer | None = None
         self._timer_us = 0
         self._expiry_timer: Timer | None = None  # for leases and sessions
@@ -155,21 +180,20 @@ class Node:
         # The core's state after the previous turn, to detect changes.
         self._last_leadership = _Leadership("follower", 0, None)
         self._last_role: object = None  # the core's role object, which is replaced whenever the role changes
-        self._last_config: Config | None = None
+        self._last_config = Config()
 
     # -- events ------------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Load the saved state, and start as a follower."""
         host = self.host
+        saved = host.storage.load() or Saved()
+        if saved == Saved() and not self._is_founder:  # the disk is new, or was lost (`raft.core.admission`)
+            saved = Saved(HardState(blank_id=1 + int(host.random() * (1 << 48))))
         self.core = self.core_class(
-            self.name,
-            self.members,
-            host.storage.load(),
-            random=host.random,
-            now_us=host.now_us(),
-            options=self.options,
+            self.name, self.members, saved, random=host.random, now_us=host.now_us(), options=self.options
         )
+        self.core.prepare_install = self._snapshotter.prepare
         if self.core.snapshot is not None:
             self._restore(self.core.snapshot)
         self._last_leadership = _Leadership(self.core.role.name, self.core.term, None)
@@ -189,11 +213,24 @@ class Node:
 
     def on_message(self, message: Message) -> None:
         """Handle a message from another node."""
-        if not self.stopped:
-            if type(message) is InstallSnapshot and self.observer:
-                self._trace_chunk(message)
-            self.core.step(message, self.host.now_us())
-            self._run_turn()
+        if self.stopped:
+            return
+        if self.core.is_foreign(message):
+            self._warn_of_foreign_peer(message.src)
+            return
+        if type(message) is InstallSnapshot and self.observer:
+            self._trace_chunk(message)
+        self.core.step(message, self.host.now_us())
+        self._run_turn()
+
+    def _warn_of_foreign_peer(self, peer: str) -> None:
+        if self._foreign_warnings_left:
+            self._foreign_warnings_left -= 1
+            logs.event(
+                f"ignores {peer}, whose data belong to a cluster that was founded separately; "
+                "empty the directories of the servers whose data you do not want",
+                level=logging.ERROR,
+            )
 
     def on_request(self, request: Request, reply: Reply) -> None:
         """Handle a client's request. `reply` is called once, now or later, unless the node stops first."""
@@ -202,7 +239,10 @@ class Node:
         if isinstance(request.command, READS):
             self._read(request.command, reply)
         elif isinstance(request.command, Watch):
-            self.watches.add(request.command, reply)
+            if self._is_isolated(self.host.now_us()):
+                reply(_OUT_OF_CONTACT)
+            else:
+                self.watches.add(request.command, reply)
         elif isinstance(self.core.role, Leader):
             self._propose(request, reply)
         else:
@@ -216,9 +256,9 @@ class Node:
         if target is None:
             others = {name: role.progress[name] for name in self.core.voters if name != self.name}
             since_us = self.host.now_us() - self.options.election_timeout_us_max
-            # Rank first by whether the voter has replied within an election timeout, then by the length of its log.
+            # Rank first by whether the voter counts and has replied within an election timeout, then by its log.
             rank = {
-                name: (progress.heard_us >= since_us, progress.match_index)
+                name: (name not in role.admissions and progress.heard_us >= since_us, progress.match_index)
                 for name, progress in others.items()
             }
             target = max(rank, key=rank.__getitem__, default=self.name)
@@ -274,21 +314,23 @@ class Node:
         if index is None:
             reply(Refused("leadership is being handed over"))
             return
+        self._limits_term = core.term
         self._proposals[index] = _Proposal(core.term, reply)
         self._run_turn()
 
     def _encode_entry(self, request: Request) -> bytes:
         """Encode a request as the data of a log entry.
 
-        The entry carries the quota on the size of the state only if it may reach a limit when applied (see
-        `raft.limits`).
+        The entry carries the quota on the size of the state only if it may reach a limit when applied, and
+        the limits on the tables only if it is the first request of the term (see `raft.limits`).
         """
         clock_us = self._cluster_us() if needs_clock(request) else 0
-        data = encode_command(request, clock_us)
+        table_limits = None if self._limits_term == self.core.term else self.machine.own_limits
+        data = encode_command(request, clock_us, 0, table_limits)
         keys, quota_bytes = self.machine.keys, self.options.state_bytes_max
         pending_bytes = self._unapplied_bytes() + len(data)
         if limits.may_exceed(request.command, len(keys.records), keys.size_bytes, pending_bytes, quota_bytes):
-            return encode_command(request, clock_us, quota_bytes)
+            return encode_command(request, clock_us, quota_bytes, table_limits)
         return data
 
     def _unapplied_bytes(self) -> int:
@@ -395,6 +437,9 @@ class Node:
             return
         self._syncing = False
         self._batches_durable = written
+        if 0 < self._snapshot_batch <= written:
+            self._snapshot_batch = 0
+            self._schedule_snapshot_step(None)
         while self._held and self._held[0][0] <= written:
             self._deliver(self._held.popleft()[1])
         self._run_turn()
@@ -414,9 +459,25 @@ class Node:
             else:
                 proposal.reply(NotLeader(self.core.leader))
         self._on_state_changed()
-        if self._snapshot_is_due():
+        if not self.core.config_index and not self._is_founder:
+            # Servers up to 0.12 did not log the first membership. Only a leader accepts this request.
+            self.core.change_config(self.core.voters, now_us=self.host.now_us())
+        self._snapshotter.note_applied(self.applied_index)
+        if self._snapshotter.is_idle and self._snapshot_is_due():
             self._log_bytes = 0
-            self.core.compact(self.applied_index, self.machine.snapshot())
+            self._snapshotter.take(partial(self.core.compact, self.applied_index))
+
+    def _schedule_snapshot_step(self, part: SnapshotPart | None) -> None:
+        if part is None:
+            self.host.call_later(_SNAPSHOT_PAUSE_US, self._on_snapshot_timer)
+        else:
+            self._write((part,))
+            self._snapshot_batch = self._batches_written
+
+    def _on_snapshot_timer(self) -> None:
+        if not self.stopped:
+            self._snapshotter.step()
+            self._run_turn()
 
     def _on_state_changed(self) -> None:
         """Update the cluster's clock, the expiry timer and the watches after the state machine has changed."""
@@ -427,6 +488,8 @@ class Node:
             self.watches.notify()
 
     def _snapshot_is_due(self) -> bool:
+        if self.machine.has_used_own_limits and self._is_log_upgraded():
+            return True  # a replay of the older entries would depend on the settings
         last_snapshot = self.core.snapshot
         snapshot_index, snapshot_bytes = (
             (last_snapshot.index, len(last_snapshot.data)) if last_snapshot is not None else (0, 0)
@@ -436,9 +499,13 @@ class Node:
         # Wait until the log is also as large as the last snapshot, so that a large state is not rewritten too often.
         return self._log_bytes >= self.options.snapshot_log_bytes and self._log_bytes >= snapshot_bytes
 
+    def _is_log_upgraded(self) -> bool:
+        """Whether no more entries without limits will come, so that one snapshot covers them all."""
+        return self.machine.table_limits is not None or isinstance(self.core.role, Leader)
+
     def _restore(self, snapshot: Snapshot) -> None:
         """Load a snapshot into the state machine. The snapshot is never older than the applied state."""
-        self.machine.restore(snapshot.data)
+        self._snapshotter.restore(snapshot)
         self.applied_index, self._log_bytes = snapshot.index, 0
         self._on_state_changed()
         if self.observer:
@@ -464,8 +531,17 @@ class Node:
         """Whether this node is responsible for expiring leases and sessions."""
         return isinstance(self.core.role, Leader)
 
+    def _next_clock_entry_us(self) -> int | None:
+        """Return the cluster's time at which this node must log the time next, or None if nothing can expire."""
+        end_us = self.machine.next_end_us if self._drives_expiry() else None
+        if end_us is None:
+            return None
+        self.clock.lead(self.core.term, self.machine.clock_us, self.host.now_us())
+        return min(end_us, self.clock.next_stamp_us(self.machine.clock_us, self.options.heartbeat_us))
+
     def _arm_expiry_timer(self) -> None:
-        if not self._drives_expiry() or (due_us := self.machine.next_end_us) is None:
+        due_us = self._next_clock_entry_us()
+        if due_us is None:
             return
         if self._expiry_timer is not None:
             if self._expiry_timer_us <= due_us:
@@ -479,8 +555,8 @@ class Node:
         """Propose an expiry if one is still due: a keep-alive may have moved the deadline since the timer was armed."""
         self._expiry_timer = None
         self._expiry_changed = True
-        due_us = self.machine.next_end_us
-        if self.stopped or due_us is None or not self._drives_expiry():
+        due_us = self._next_clock_entry_us()
+        if self.stopped or due_us is None:
             return
         clock_us = self._cluster_us()
         if clock_us >= due_us:
@@ -527,7 +603,9 @@ class Node:
         return Unknown("the leader stepped down before it knew whether the entry is committed")
 
     def _on_config_change(self, config: Config) -> None:
-        if self.observer and config != self._last_config:
+        # The first entry repeats the membership, and adds only the id of the cluster.
+        previous = msgspec.structs.replace(self._last_config, cluster_id=config.cluster_id)
+        if self.observer and config != previous:
             self.observer(
                 "configured", voters=config.voters, outgoing=config.outgoing, learners=config.learners
             )
@@ -560,8 +638,16 @@ class Node:
         now_us = self.host.now_us()
         if self._reads and not isinstance(self.core.role, Leader):
             self._expire_reads(now_us)
+        if self._is_isolated(now_us):
+            self.watches.refuse_all(_OUT_OF_CONTACT)
         self.core.tick(now_us)
         self._run_turn()
+
+    def _is_isolated(self, now_us: int) -> bool:
+        """Whether this node has long been out of date. The timer asks at least once in each election timeout."""
+        if self.core.is_current(now_us):
+            self._current_us = now_us
+        return now_us - self._current_us > _ISOLATED_TIMEOUTS_MAX * self.options.election_timeout_us_max
 
     def _expire_reads(self, now_us: int) -> None:
         """Reject follower reads that the leader has not confirmed in time."""

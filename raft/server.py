@@ -33,7 +33,7 @@ from splitbrain.raft.http1 import CONNECTIONS_MAX
 from splitbrain.raft.node import Node
 from splitbrain.raft.peers import Hello, Inbound, InboundConnections, Peer
 from splitbrain.raft.settings import Address, Member, Settings, SettingsError, parse_member
-from splitbrain.raft.wal import CorruptLog, Wal
+from splitbrain.raft.wal import REMEDY, CorruptLog, Wal
 
 
 class Broken(Exception):
@@ -62,6 +62,9 @@ def _with_batched_turns(node_class: type[Node]) -> type[Node]:
 
         def _on_expiry_timer(self) -> None:
             self.host.guard(super()._on_expiry_timer)
+
+        def _on_snapshot_timer(self) -> None:
+            self.host.guard(super()._on_snapshot_timer)
 
         def _run_turn(self) -> None:
             if not self._turn_is_due:
@@ -184,6 +187,10 @@ class Server:
             with self._disk_errors():
                 self.node.start()
             self._update_peers(self.node.core.config.addresses)
+            if self.node.core.blank_id:
+                logs.event(
+                    "has no data yet, and counts only once it has founded a cluster or caught up with one"
+                )
             stack.callback(self.node.stop, "the server stops")
             await self._listen(stack)
             await self._stopping.wait()
@@ -286,7 +293,7 @@ class Server:
         try:
             yield
         except BadSnapshot as error:
-            raise CorruptLog(f"data_dir {self.settings.data_dir}: {error}. Restore the directory") from None
+            raise CorruptLog(f"data_dir {self.settings.data_dir}: {error}. {REMEDY}") from None
         except OSError as error:
             if (explained := self._explain_disk_error(error)) is error:
                 raise

@@ -116,14 +116,23 @@ class Sessions:
             # Reinsertion moves the client to the end of the eviction order.
             sessions[client] = (request.seq, reply)
             if len(sessions) > self._max:
-                oldest = next(iter(sessions))
-                del sessions[oldest]
-                self._uncount(oldest)
+                self._drop_oldest()
         # Replace the client's previous reply in the count of large replies, unless there are none.
         if self._large or len(reply) > SMALL_REPLY_BYTES:
             self._uncount(client)
             self._count(client, reply)
             self._evict(keep=client)
+
+    def limit(self, sessions_max: int) -> None:
+        """Change the limit on the sessions of each kind. Opened sessions beyond it stay until they end."""
+        self._max = sessions_max
+        while len(self._implicit) > sessions_max:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        oldest = next(iter(self._implicit))
+        del self._implicit[oldest]
+        self._uncount(oldest)
 
     def _count(self, client: str, reply: msgspec.Raw) -> None:
         """Count a large reply towards `REPLIES_BYTES_MAX`. Its revision is its last field, which is read unparsed."""

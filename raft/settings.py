@@ -96,6 +96,11 @@ class Settings:
         return next((member for member in self.members if member.name == name), None)
 
     @property
+    def serves_only_loopback(self) -> bool:
+        """Whether only this machine can reach the clients' port."""
+        return _is_loopback(self.listen_clients or self.me.clients)
+
+    @property
     def exposed(self) -> list[str]:
         """Warnings about ports that other hosts can reach without authentication."""
         warnings = []
@@ -103,9 +108,7 @@ class Settings:
             warnings.append(
                 "any host that reaches the peers' port can pose as a member: set peer_cert, peer_key, peer_ca"
             )
-        if not (self.token or self.client_tls.ca) and not _is_loopback(
-            self.listen_clients or self.me.clients
-        ):
+        if not (self.token or self.client_tls.ca) and not self.serves_only_loopback:
             warnings.append(
                 "any host that reaches the clients' port can read and write: set a token or client_ca"
             )
@@ -428,7 +431,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--member",
         action="append",
-        help="NAME=PEERS,CLIENTS: a member and its two addresses; once for each, this server included",
+        help="NAME=PEERS,CLIENTS: the two addresses of a server, this one included; for a new cluster, its voters",
     )
     parser.add_argument("--data-dir", help="directory for the log and snapshots of this server")
     parser.add_argument(

@@ -10,8 +10,9 @@ Theory of operation
     acknowledged data, and the node refuses to start (see "Protocol-Aware Recovery", FAST 2018).
 
     The log is a sequence of segments, `wal-<number>`; a new one starts when the last is full. A snapshot is written to
-    a temporary file, synced and renamed. A new segment then starts with a checkpoint, which holds all state that is not
-    in the snapshot. Older files are removed once the checkpoint is durable.
+    a temporary file, synced and renamed. It has a frame for each part of its data, and a last one for its identity, so
+    that other commits can come between its parts. A new segment then starts with a checkpoint, which holds all state
+    that is not in the snapshot. Older files are removed once the checkpoint is durable.
 
     A segment is preallocated where the disk allows it (its *room*). A sync then need not update the file's length,
     which costs more than the data. Preallocated space reads as zeros, which cannot start a frame, and is truncated
@@ -49,20 +50,23 @@ from splitbrain.raft.core import (
     SaveHardState,
     SaveSnapshot,
     Snapshot,
+    SnapshotPart,
     TruncateFrom,
     replay,
 )
-from splitbrain.raft.framing import HEADER_BYTES, frame, header_of, unframe
+from splitbrain.raft.framing import HEADER_BYTES, frame, unframe
 
 _SEGMENT_MAGIC = b"raft-wal 1\n"
 _CHECKPOINT_MAGIC = b"raft-chk 1\n"
-_SNAPSHOT_MAGIC = b"raft-snapshot 1\n"
+_SNAPSHOT_MAGIC = b"raft-snapshot 2\n"
+_ONE_FRAME_SNAPSHOT_MAGIC = b"raft-snapshot 1\n"  # written up to version 0.12
+_UNFINISHED_SNAPSHOT = "snapshot.tmp"
 # These are matched in full, so that an operator's backup copies in the directory are ignored.
 _SEGMENT_NAME = re.compile("wal-[0-9a-f]{16}")
 _SNAPSHOT_NAME = re.compile("snapshot-[0-9a-f]{16}-[0-9a-f]{16}")
 _UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-_LARGE_BYTES = 1 << 20  # snapshots of at least this size are written without a copy
-_REMEDY = "Restore the directory, or remove this node from the cluster and add it again with an empty one"
+_SNAPSHOT_FRAME_BYTES = 1 << 20
+REMEDY = "If other members have the data, start this server with an empty directory; if not, restore a backup"
 
 
 class CorruptLog(Exception):
@@ -126,6 +130,7 @@ class Wal:
         self._hard_state = HardState()
         self._entries: list[Entry] = []  # kept for the next checkpoint
         self._snapshot: Snapshot | None = None
+        self._last_part: SnapshotPart | None = None  # how far the unfinished snapshot file has come
         self._segment = 0  # the number of the segment that is being written
         self._segment_used = 0  # the length of its data
         self._segment_reserved = 0  # its preallocated length, or 0
@@ -144,7 +149,7 @@ class Wal:
         try:
             saved = replay(records)
         except ValueError as error:
-            raise CorruptLog(f"the log has a gap: {error}. {_REMEDY}") from None
+            raise CorruptLog(f"the log has a gap: {error}. {REMEDY}") from None
         self._hard_state, self._entries, self._snapshot = (
             saved.hard_state,
             list(saved.entries),
@@ -161,7 +166,7 @@ class Wal:
                 self.disk.remove(name)
         numbers = sorted(int(name.removeprefix("wal-"), 16) for name in names if _is_segment(name))
         if not numbers and any(name.startswith("snapshot-") for name in names):
-            raise CorruptLog(f"there are snapshots and no log. {_REMEDY}")
+            raise CorruptLog(f"there are snapshots and no log. {REMEDY}")
         # False means a torn checkpoint: a crash interrupted it, so the older segments still hold the state.
         if len(numbers) > 1 and self._is_checkpoint(numbers[-1]) is False:
             self._drop_unfinished(_segment_name(numbers.pop()))
@@ -169,14 +174,14 @@ class Wal:
         first = next((number for number in reversed(numbers) if self._is_checkpoint(number)), 1)
         used = [number for number in numbers if number >= first]
         if numbers and used != list(range(first, first + len(used))):
-            raise CorruptLog(f"segments are missing; there are only {numbers}. {_REMEDY}")
+            raise CorruptLog(f"segments are missing; there are only {numbers}. {REMEDY}")
         return used
 
     def _drop_unfinished(self, name: str) -> None:
         """Remove a segment with a torn checkpoint, unless acknowledged records follow it."""
         data = self.disk.read(name)
         if _intact_frame_after(data, len(_CHECKPOINT_MAGIC)) is not None:
-            raise CorruptLog(f"the checkpoint of {name} is damaged, and records follow it. {_REMEDY}")
+            raise CorruptLog(f"the checkpoint of {name} is damaged, and records follow it. {REMEDY}")
         _log_discarded("an unfinished checkpoint", name, 0, len(data))
         self.disk.remove(name)
 
@@ -203,7 +208,7 @@ class Wal:
                 stored = _decode(framed[0])
             except _UNDECODABLE as error:
                 raise CorruptLog(
-                    f"{name} has an unreadable record at byte {offset} ({error}). {_REMEDY}"
+                    f"{name} has an unreadable record at byte {offset} ({error}). {REMEDY}"
                 ) from None
             records += map(self._unstore, stored)
             offset = framed[1]
@@ -222,7 +227,7 @@ class Wal:
         else:
             torn = _intact_frame_after(data, offset) is None
         if not torn:
-            raise CorruptLog(f"{name} is damaged at byte {offset}, in what was durable. {_REMEDY}")
+            raise CorruptLog(f"{name} is damaged at byte {offset}, in what was durable. {REMEDY}")
         if (size := len(data.rstrip(b"\0")) - offset) > 0:  # zeros alone are preallocated room
             _log_discarded("a torn or damaged last record", name, offset, size)
         self.disk.truncate(name, offset)
@@ -235,21 +240,29 @@ class Wal:
     def _read_snapshot(self, mark: _SnapshotMark) -> SaveSnapshot:
         name = _snapshot_name(mark.index, mark.term)
         data = self.disk.read(name) if name in self.disk.names() else b""
-        framed = unframe(data, len(_SNAPSHOT_MAGIC)) if data.startswith(_SNAPSHOT_MAGIC) else None
-        # `framed` is the frame's body and the offset of its end, which must be the end of the file.
-        if framed is None or framed[1] != len(data):
-            raise CorruptLog(f"{name} is missing or damaged, and the log before it is gone. {_REMEDY}")
-        # A snapshot may be large, so free the file's contents before decoding the body.
-        del data
+        is_one_frame = data.startswith(_ONE_FRAME_SNAPSHOT_MAGIC)
+        bodies = _frames_of_snapshot(data)
+        del data  # it may be large
         try:
-            return SaveSnapshot(msgspec.msgpack.decode(framed[0], type=Snapshot))
+            if is_one_frame and len(bodies) == 1:
+                return SaveSnapshot(msgspec.msgpack.decode(bodies[0], type=Snapshot))
         except _UNDECODABLE as error:
-            raise CorruptLog(f"{name} holds no snapshot ({error}). {_REMEDY}") from None
+            raise CorruptLog(f"{name} holds no snapshot ({error}). {REMEDY}") from None
+        if is_one_frame or not bodies or bodies.pop() != _encode((mark.index, mark.term)):
+            raise CorruptLog(f"{name} is missing or damaged, and the log before it is gone. {REMEDY}")
+        return SaveSnapshot(Snapshot(mark.index, mark.term, mark.config, b"".join(bodies)))
 
     # -- writing -----------------------------------------------------------------------------------
 
     def commit(self, records: Sequence[Record]) -> None:
         """Append records, and return once they are durable."""
+        parts = [record for record in records if isinstance(record, SnapshotPart)]
+        if parts:
+            self._write_part(parts[-1])
+            self.disk.sync(_UNFINISHED_SNAPSHOT)
+            records = [record for record in records if not isinstance(record, SnapshotPart)]
+            if not records:
+                return
         if any(isinstance(record, SaveSnapshot) for record in records):
             self._commit_with_snapshot(records)
             return
@@ -267,19 +280,14 @@ class Wal:
 
     def _remember(self, records: Sequence[Record]) -> None:
         """Apply records to the in-memory copy of the state, from which the next checkpoint is written."""
-        snapshot = self._snapshot
-        # The current state as records. After a truncation or a snapshot, it is replayed together with the new records.
-        before: list[Record] = [SaveHardState(self._hard_state.term, self._hard_state.voted_for)]
         if not any(isinstance(record, (TruncateFrom, SaveSnapshot)) for record in records):
             for record in records:  # the common case, which avoids copying the entries
                 if isinstance(record, SaveEntries):
                     self._entries.extend(record.entries)
                 elif isinstance(record, SaveHardState):
-                    self._hard_state = HardState(record.term, record.voted_for)
+                    self._hard_state = HardState(record.term, record.voted_for, record.blank_id)
             return
-        if snapshot is not None:
-            before.append(SaveSnapshot(snapshot))
-        saved = replay([*before, SaveEntries(tuple(self._entries)), *records])
+        saved = replay(records, Saved(self._hard_state, tuple(self._entries), self._snapshot))
         self._hard_state, self._entries, self._snapshot = (
             saved.hard_state,
             list(saved.entries),
@@ -292,16 +300,31 @@ class Wal:
         snapshot = self._snapshot
         assert snapshot is not None
         name = _snapshot_name(snapshot.index, snapshot.term)
-        for part in _snapshot_file(snapshot):
-            self.disk.append(f"{name}.tmp", part)
-        self.disk.sync(f"{name}.tmp")
-        self.disk.rename(f"{name}.tmp", name)
-        self.disk.sync_names()
         mark = _SnapshotMark(snapshot.index, snapshot.term, snapshot.config)
-        state = SaveHardState(self._hard_state.term, self._hard_state.voted_for)
+        self._write_part(SnapshotPart(snapshot.data, len(snapshot.data)))
+        self._last_part = None
+        self.disk.append(_UNFINISHED_SNAPSHOT, frame(_encode((mark.index, mark.term))))
+        self.disk.sync(_UNFINISHED_SNAPSHOT)
+        self.disk.rename(_UNFINISHED_SNAPSHOT, name)
+        self.disk.sync_names()
+        state = SaveHardState(*msgspec.structs.astuple(self._hard_state))
         tail = [TruncateFrom(snapshot.index + 1), SaveEntries(tuple(self._entries))]
         self._begin_segment(self._segment + 1, _encode([state, mark, *tail]))
         self._remove_older(name)
+
+    def _write_part(self, part: SnapshotPart) -> None:
+        """Continue the unfinished snapshot file, or begin it anew if it holds other data."""
+        last, self._last_part = self._last_part, part
+        if last is not None and last.data is part.data and last.end <= part.end:
+            first = last.end
+        else:
+            if last is not None:
+                self.disk.remove(_UNFINISHED_SNAPSHOT)
+            self.disk.append(_UNFINISHED_SNAPSHOT, _SNAPSHOT_MAGIC)
+            first = 0
+        for start in range(first, part.end, _SNAPSHOT_FRAME_BYTES):
+            end = min(start + _SNAPSHOT_FRAME_BYTES, part.end)
+            self.disk.append(_UNFINISHED_SNAPSHOT, frame(part.data[start:end]))
 
     def _begin_segment(self, number: int, body: bytes) -> None:
         """Create a durable segment. A non-empty `body` becomes its checkpoint."""
@@ -326,16 +349,19 @@ class Wal:
         self.disk.sync_names()
 
 
-def _snapshot_file(snapshot: Snapshot) -> tuple[bytes, ...]:
-    """Encode a snapshot's file in parts, so that large data are written without a copy."""
-    if len(snapshot.data) < _LARGE_BYTES:
-        return (_SNAPSHOT_MAGIC + frame(_encode(snapshot)),)
-    # Avoid copying the data, which are the last field. Encode the snapshot with empty data, which msgpack writes as two
-    # bytes, and replace those by the header of a long byte string: 0xc6 and a four-byte length.
-    head = (
-        _encode(msgspec.structs.replace(snapshot, data=b""))[:-2] + b"\xc6" + len(snapshot.data).to_bytes(4)
-    )
-    return _SNAPSHOT_MAGIC + header_of(head, snapshot.data) + head, snapshot.data
+def _frames_of_snapshot(data: bytes) -> list[bytes]:
+    """Return the bodies of a snapshot file's frames; none if the file is damaged."""
+    if not data.startswith((_SNAPSHOT_MAGIC, _ONE_FRAME_SNAPSHOT_MAGIC)):
+        return []
+    bodies = []
+    offset = len(_SNAPSHOT_MAGIC)  # both have the same length
+    while offset < len(data):
+        framed = unframe(data, offset)
+        if framed is None:
+            return []
+        body, offset = framed
+        bodies.append(body)
+    return bodies
 
 
 def _log_discarded(description: str, name: str, offset: int, size: int) -> None:

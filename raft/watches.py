@@ -121,6 +121,12 @@ class Watches:
         if _is_ready(answer):
             self._answer(watch_id, answer)
 
+    def refuse_all(self, refusal: Refused) -> None:
+        """End all pending watches."""
+        for watch_id in list(self._pending):
+            if watch_id in self._pending:  # a reply may cancel others
+                self._remove(watch_id).reply(refusal)
+
     def forget(self, reply: Reply) -> None:
         """Cancel the watch with this callback, whose client has disconnected."""
         watch_id = next(

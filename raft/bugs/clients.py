@@ -30,6 +30,7 @@ from splitbrain.raft.bugs.bug import (
 from splitbrain.raft.bugs.defects import PendingWritesKeptNode
 from splitbrain.raft.core import Entry
 from splitbrain.raft.kv import KeyValue, encode_command, needs_clock
+from splitbrain.raft.limits import TableLimits
 from splitbrain.raft.node import Node
 
 
@@ -38,9 +39,8 @@ class SessionsForgottenEarly(KeyValue):
 
     __slots__ = ()
 
-    def __init__(self, sessions_max: int = 1, *limits: int) -> None:
-        del sessions_max
-        super().__init__(1, *limits)  # room for one session
+    def _adopt_limits(self, table_limits: TableLimits) -> None:
+        super()._adopt_limits(msgspec.structs.replace(table_limits, sessions_max=1))
 
 
 class SuccessForUnknownOutcome(Node):

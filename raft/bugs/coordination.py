@@ -55,6 +55,6 @@ class WatchGap(KeyValue):
 
     __slots__ = ()
 
-    def restore(self, data: bytes) -> None:
-        super().restore(data)
+    def restore(self, loaded: KeyValue) -> None:
+        super().restore(loaded)
         self.keys.forget_events()

@@ -14,7 +14,7 @@ Terms
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from splitbrain.raft.api import NotLeader, Request, Response
 from splitbrain.raft.core import (
@@ -398,11 +398,11 @@ class SessionNotInSnapshot(KeyValue):
 
     __slots__ = ()
 
-    def snapshot(self) -> bytes:
+    def snapshot(self, step_bytes: int) -> Iterator[bytes]:
         sessions, self.sessions = self.sessions, Sessions(sessions_max=1)  # an empty table
-        data = super().snapshot()
+        pieces = super().snapshot(step_bytes)
         self.sessions = sessions
-        return data
+        return pieces
 
 
 class ConfigNotRolledBack(Core):

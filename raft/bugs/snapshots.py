@@ -10,7 +10,7 @@ is what the leader knows of one follower, and `Saved` is what a restarted node h
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -106,11 +106,11 @@ class LeasesNotInSnapshot(KeyValue):
 
     __slots__ = ()
 
-    def snapshot(self) -> bytes:
+    def snapshot(self, step_bytes: int) -> Iterator[bytes]:
         leases, self.leases = self.leases, LeaseTable()
-        data = super().snapshot()
+        pieces = super().snapshot(step_bytes)
         self.leases = leases
-        return data
+        return pieces
 
 
 class NameCounterNotInSnapshot(KeyValue):
@@ -118,8 +118,8 @@ class NameCounterNotInSnapshot(KeyValue):
 
     __slots__ = ()
 
-    def restore(self, data: bytes) -> None:
-        super().restore(data)
+    def restore(self, loaded: KeyValue) -> None:
+        super().restore(loaded)
         self._named = 0  # the number of names generated so far
 
 
@@ -128,9 +128,9 @@ class OldSortedKeysKept(KeyValue):
 
     __slots__ = ()
 
-    def restore(self, data: bytes) -> None:
+    def restore(self, loaded: KeyValue) -> None:
         order = self.keys._order  # noqa: SLF001 - the bug is in this private cache
-        super().restore(data)
+        super().restore(loaded)
         self.keys._order = order  # noqa: SLF001
 
 
@@ -139,9 +139,9 @@ class SnapshotMerged(KeyValue):
 
     __slots__ = ()
 
-    def restore(self, data: bytes) -> None:
+    def restore(self, loaded: KeyValue) -> None:
         old = self.keys.records
-        super().restore(data)
+        super().restore(loaded)
         self.keys.records = {**old, **self.keys.records}
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from splitbrain.raft.api import Json, Response, Txn
 from splitbrain.raft.keys import canonical
 from splitbrain.raft.kv import KeyValue
+from splitbrain.raft.limits import TableLimits
 
 
 class GuardsUnchecked(KeyValue):
@@ -25,8 +26,8 @@ class TxnInTwoParts(KeyValue):
 
     __slots__ = ("_postponed_writes",)
 
-    def __init__(self, *size_limits: int) -> None:
-        super().__init__(*size_limits)
+    def __init__(self, own_limits: TableLimits) -> None:
+        super().__init__(own_limits)
         self._postponed_writes: list[tuple[str, Json]] = []
 
     def apply(self, data: bytes) -> Response:

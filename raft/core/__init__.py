@@ -19,6 +19,7 @@ from splitbrain.raft.core.records import Saved as Saved
 from splitbrain.raft.core.records import SaveEntries as SaveEntries
 from splitbrain.raft.core.records import SaveHardState as SaveHardState
 from splitbrain.raft.core.records import SaveSnapshot as SaveSnapshot
+from splitbrain.raft.core.records import SnapshotPart as SnapshotPart
 from splitbrain.raft.core.records import TruncateFrom as TruncateFrom
 from splitbrain.raft.core.records import replay as replay
 from splitbrain.raft.core.roles import Candidate as Candidate

@@ -54,6 +54,7 @@ class Base:
         "_records",
         "_unsaved",
         "_unsaved_hard_state",
+        "blank_id",
         "caught_up_us",
         "commit_index",
         "config",
@@ -66,6 +67,7 @@ class Base:
         "now_us",
         "options",
         "peers",
+        "prepare_install",
         "random",
         "role",
         "snapshot",
@@ -89,6 +91,8 @@ class Base:
         self.options = options
         self.random = random
         self.now_us = now_us
+        # Asked whether a received snapshot may be installed now. A driver that needs time to decode it replaces this.
+        self.prepare_install: Callable[[Snapshot], bool] = lambda _: True
 
         self.snapshot: Snapshot | None = saved.snapshot
         # The index and term of the last entry that the snapshot covers.
@@ -97,11 +101,13 @@ class Base:
         self.term: Term = self._restored_term(saved)
         # A vote belongs to its term. The terms differ only if a seeded bug overrides `_restored_term`.
         self.voted_for = saved.hard_state.voted_for if self.term == saved.hard_state.term else None
+        self.blank_id = saved.hard_state.blank_id
         # Volatile: relearned from the leader, or by committing an entry as leader.
         self.commit_index: Index = covered
         self.role: Role = Follower()
         self.leader: NodeId | None = None
 
+        # `members` count only until the log has a configuration, which the first leader appends.
         first = saved.snapshot.config if saved.snapshot else Config(tuple(sorted(members)))
         self._configs: list[tuple[Index, Config]] = [(covered, first)]  # by index; the last is active
         self._note_configs(saved.entries)
@@ -149,7 +155,7 @@ class Base:
 
     def _hard_state(self) -> SaveHardState | None:
         """Return the record that saves `term` and `voted_for`. A seeded bug may return None, to save nothing."""
-        return SaveHardState(self.term, self.voted_for)
+        return SaveHardState(self.term, self.voted_for, self.blank_id)
 
     def _append(self, entries: Sequence[Entry]) -> None:
         """Append entries to the log, and queue them for the disk."""
@@ -169,6 +175,14 @@ class Base:
         self.log.truncate_from(index)
         if self._forget_configs(index):
             self._adopt_config()
+
+    def _append_own(self, kind: EntryKind, data: bytes) -> Index:
+        """Append a new entry of this leader's term, and return its index."""
+        index = self.log.last_index + 1
+        assert isinstance(self.role, Leader), "only a leader creates entries"
+        self.role.uncommitted_bytes += len(data)
+        self._append((Entry(index, self.term, kind, data),))
+        return index
 
     def _flush_entries(self) -> None:
         """Move the newly appended entries into a record for the disk, so that later records follow them."""
@@ -271,6 +285,10 @@ class Base:
         may overtake its disk, because it counts its own log separately, once that is durable (thesis 10.2.1).
         """
         return type(message) not in _REPLICATED
+
+    def _is_silent(self, progress: Progress) -> bool:
+        """Whether a member has not answered for an election timeout."""
+        return self.now_us - progress.heard_us > self.options.election_timeout_us_max
 
     def _reset_election_timer(self) -> None:
         """Draw a new random election timeout, so that split votes do not repeat (section 5.2)."""

@@ -16,6 +16,7 @@ Sections of the Raft paper ("thesis" is Ongaro's dissertation), and their module
     6           membership              membership, and `base` for what every server does
     7           compaction              snapshots
     8           reads (thesis 6.4)      reads
+    (none)      empty and lost disks    admission
 
 Each rule that is easy to get wrong is a small method with one decision (`_may_grant`, `_up_to_date`, `_may_commit`,
 ...). That keeps the code readable, and lets `raft.bugs` seed a known bug by overriding one method.
@@ -29,9 +30,9 @@ A single node elects itself and commits alone:
 >>> core.tick(150_000)
 >>> ready = core.ready()
 >>> ready.records
-[SaveHardState(term=1, voted_for='a')]
+[SaveHardState(term=1, voted_for='a', blank_id=0)]
 >>> ready.held
-[VoteReply(src='a', dst='a', term=1, granted=True, pre=False)]
+[VoteReply(src='a', dst='a', term=1, granted=True, pre=False, blank_id=0, has_log=False)]
 >>> core.step(ready.held[0], 151_000)  # the vote is durable
 >>> core.role.name, core.propose(b"x", 151_000)
 ('leader', 2)
@@ -47,6 +48,7 @@ import msgspec
 from splitbrain.raft.core.elections import Elections
 from splitbrain.raft.core.membership import Membership
 from splitbrain.raft.core.messages import (
+    Admit,
     AppendEntries,
     AppendReply,
     InstallSnapshot,
@@ -75,6 +77,7 @@ class Core(Membership, Elections, Reads):
     __slots__ = ()
 
     _handlers: ClassVar[dict[type, str]] = {
+        Admit: "_on_admit",
         AppendEntries: "_on_append_entries",
         AppendReply: "_on_append_reply",
         InstallSnapshot: "_on_install_snapshot",
@@ -115,7 +118,7 @@ class Core(Membership, Elections, Reads):
             # Omit the read round: the sender may lead this term too, and round numbers restart in each term.
             self._reply(msgspec.structs.replace(message, read_seq=0), ok=False, index=message.prev_index)
         elif isinstance(message, RequestVote):
-            self._send(VoteReply(self.name, message.src, self.term, granted=False, pre=message.pre))
+            self._send_vote(message.src, self.term, granted=False, pre=message.pre)
         elif isinstance(message, InstallSnapshot):
             # Only the term of this reply matters, so its other fields are 0.
             self._send(
@@ -128,6 +131,7 @@ class Core(Membership, Elections, Reads):
                     hint_index=0,
                     hint_term=0,
                     read_seq=0,
+                    blank_id=self.blank_id,
                 )
             )
 
@@ -210,9 +214,13 @@ class Core(Membership, Elections, Reads):
         return self.config_index > self.commit_index
 
     def is_healthy(self, now_us: int) -> bool:
-        """Whether this node leads, or knows a leader and had all its committed entries within an election timeout."""
+        """Whether this node leads, or keeps up with a leader and is not blank."""
+        return isinstance(self.role, Leader) or (self.is_current(now_us) and not self.blank_id)
+
+    def is_current(self, now_us: int) -> bool:
+        """Whether this node had all committed entries within an election timeout, by the word of others."""
         if isinstance(self.role, Leader):
-            return True
+            return self._hears_majority(self.role, now_us)
         if self.leader is None or self.caught_up_us is None:
             return False
         return now_us - self.caught_up_us <= self.options.election_timeout_us_max

@@ -10,13 +10,13 @@ It also has three extensions from Ongaro's thesis:
 
 from __future__ import annotations
 
-from splitbrain.raft.core.base import Base
+from splitbrain.raft.core.admission import Admission
 from splitbrain.raft.core.messages import RequestVote, TimeoutNow, VoteReply
 from splitbrain.raft.core.roles import Candidate, Follower, Leader, PreCandidate
 from splitbrain.raft.core.types import Index, NodeId, Term
 
 
-class Elections(Base):
+class Elections(Admission):
     """The part of the core that campaigns, grants votes and counts them."""
 
     __slots__ = ()
@@ -27,6 +27,8 @@ class Elections(Base):
         if not self._may_campaign():
             self.leader = None
             self._reset_election_timer()
+        elif isinstance(self.role, Candidate) and self.role.blank_ids and self._election_won(self.role):
+            self._win(self.role)  # the first election, which has waited in vain for the remaining voters
         elif self._asks_first():
             self._start_pre_vote()
         else:
@@ -42,7 +44,7 @@ class Elections(Base):
         self.leader = None
         self._reset_election_timer()
         self._request_votes()
-        self._send(VoteReply(self.name, self.name, self.term + 1, granted=True, pre=True))
+        self._send_vote(self.name, self.term + 1, granted=True, pre=True)
 
     def _start_election(self, *, transfer: bool) -> None:
         """Enter a new term, vote for this node, and request the votes of the peers."""
@@ -53,7 +55,7 @@ class Elections(Base):
         self._reset_election_timer()
         self._request_votes()
         # The node's own vote is a held message like any other, so it counts once it is durable.
-        self._send(VoteReply(self.name, self.name, self.term, granted=True))
+        self._send_vote(self.name, self.term, granted=True, pre=False)
 
     def _request_votes(self) -> None:
         """Request a vote from each peer that has not replied. This repeats, because requests get lost (section 5.1)."""
@@ -63,14 +65,15 @@ class Elections(Base):
         self.heartbeat_us = self.now_us + self.options.heartbeat_us
         term = self.term + 1 if role.pre else self.term
         last_index, last_term = self.log.last_index, self.log.last_term
-        priority = self.options.priority
+        is_pair = len(self._all_voters()) == 2
         for peer in self.peers:
             if peer not in role.granted and peer not in role.refused:
                 self._send(
                     RequestVote(
-                        self.name, peer, term, last_index, last_term, role.pre, role.transfer, priority
+                        self.name, peer, term, last_index, last_term, role.pre, role.transfer,
+                        self.options.priority, self.config.cluster_id, is_pair,
                     )
-                )
+                )  # fmt: skip
 
     def _on_vote_reply(self, reply: VoteReply) -> None:
         role = self.role
@@ -78,13 +81,20 @@ class Elections(Base):
             return
         if reply.granted:
             self._count_vote(role, reply.src)
-            if self._election_won(role):
-                if role.pre:
-                    self._start_election(transfer=False)
-                else:
-                    self._become_leader()
+            if reply.blank_id:
+                role.blank_ids[reply.src] = reply.blank_id
         elif reply.src not in role.refused:
             role.refused.append(reply.src)
+        role.has_met_log |= reply.has_log
+        # In the first election, a rejection may be the last reply that the candidate waits for.
+        if (reply.granted or role.blank_ids) and self._election_won(role):
+            self._win(role)
+
+    def _win(self, role: Candidate) -> None:
+        if role.pre:
+            self._start_election(transfer=False)
+        else:
+            self._become_leader()
 
     def _answers(self, role: Candidate, reply: VoteReply) -> bool:
         """Whether a reply belongs to this candidacy.
@@ -100,15 +110,16 @@ class Elections(Base):
 
     def _election_won(self, role: Candidate) -> bool:
         """Whether a majority of the voters has granted its vote."""
-        return self._is_majority(role.granted)
+        return self._is_majority(self._counted_votes(role))
 
     # -- voter -------------------------------------------------------------------------------------
 
     def _on_request_vote(self, request: RequestVote) -> None:
-        if not self.config.members:
+        if not self.config.members and not (request.is_pair and request.last_index):
             # A node that waits to join has no configuration or log by which to judge a candidate. If it replaces a
-            # former member, its vote would count for candidates that have not heard of the change.
-            self._send(VoteReply(self.name, request.src, self.term, granted=False, pre=request.pre))
+            # former member, its vote would count for candidates that have not heard of the change. One of two
+            # voters has heard of every change, and needs this vote if its partner has lost its disk.
+            self._send_vote(request.src, self.term, granted=False, pre=request.pre)
             return
         if request.pre:
             granted = (
@@ -118,13 +129,17 @@ class Elections(Base):
             )
             # A grant carries the proposed term. A rejection carries ours, which the candidate may not know.
             term = request.term if granted else self.term
-            self._send(VoteReply(self.name, request.src, term, granted, pre=True))
+            self._send_vote(request.src, term, granted=granted, pre=True)
             return
         granted = self._may_grant(request)
         if granted:
             self._record_vote(request.src)
             self._reset_election_timer()
-        self._send(VoteReply(self.name, request.src, self.term, granted))
+        self._send_vote(request.src, self.term, granted=granted, pre=False)
+
+    def _send_vote(self, candidate: NodeId, term: Term, *, granted: bool, pre: bool) -> None:
+        has_log = self.log.last_index > 0
+        self._send(VoteReply(self.name, candidate, term, granted, pre, self.blank_id, has_log))
 
     def _may_grant(self, request: RequestVote) -> bool:
         """Whether to grant a vote: one per term, first come first served, and only for an up-to-date log.
@@ -187,7 +202,9 @@ class Elections(Base):
     def _finish_transfer(self, role: Leader) -> None:
         """Tell the target of a pending transfer to campaign, if it has the leader's whole log."""
         target = role.transfer_to
-        if target is not None and role.progress[target].match_index == self.log.last_index:
+        if target is None or target in role.admissions:
+            return
+        if role.progress[target].match_index == self.log.last_index:
             # The target may campaign even after the transfer has timed out, because the message can be late. So
             # `has_asked` disables the leader's read lease for the rest of the term.
             role.has_asked = True

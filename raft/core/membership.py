@@ -5,14 +5,14 @@ elections and commitment need both majorities. Once it is committed, the leader 
 leader that is not part of that one continues, without counting itself, until it is committed, and then steps down. A
 change that affects only learners (members that receive the log but do not vote) takes one entry.
 
-A node that waits to join gives no vote until it has a configuration. If the joint configuration needed its vote, a
-leader that failed before reaching it would have no successor. So a third entry may come first. It adds the new nodes
+A joint configuration stops the cluster unless a majority of the new voters works. Some may be dead, lack the log, or be
+blank (`raft.core.admission`). So a third entry comes first, by which they prove that they work. It adds the new nodes
 as learners, and records the request as its `goal` (thesis 4.2.1).
 
     voters a  ->  voters a, learner b, goal (a, b)  ->  voters a, b, outgoing a  ->  voters a, b
 
-Any leader continues once each new node has that entry or is silent, and a majority of the new voters has it. If silent
-nodes leave no such majority, the change keeps waiting, and a later request may replace it.
+Any leader continues once each new node has that entry or is silent, and a majority of the new voters has it and still
+answers. Without such a majority, the change keeps waiting, and a later request may replace it.
 
 In a joint `Config`, `voters` are the new voters and `outgoing` the old ones. `_configs` lists (log index,
 configuration) pairs, so `_configs[-1][0] > commit_index` means that the active configuration is not committed yet.
@@ -63,10 +63,15 @@ class Membership(Snapshots):
         assert isinstance(self.role, Leader), "any other node refuses"
         if new.voters == self.voters:
             return self._append_config(new)
-        if self._are_ready(self.role, new.voters):
+        # A voter that answered a moment ago may be dead by now, so no earlier reply is a proof.
+        proven = sum(self._has_just_answered(self.role, name) for name in new.voters)
+        if proven >= majority(len(new.voters)) and self._are_ready(self.role, new.voters):
             return self._append_joint(new)
         waiting = tuple(name for name in new.members if name not in self.voters)
         return self._append_config(Config(self.voters, (), waiting, known, goal=new))
+
+    def _has_just_answered(self, role: Leader, name: NodeId) -> bool:
+        return name == self.name or (name in role.progress and role.progress[name].heard_us >= self.now_us)
 
     def _are_ready(self, role: Leader, voters: Sequence[NodeId]) -> bool:
         """Whether these nodes may become the voters now."""
@@ -86,8 +91,11 @@ class Membership(Snapshots):
         return False
 
     def _is_informed(self, role: Leader, name: NodeId) -> bool:
-        """Whether a node is known to have the active configuration, and so gives votes."""
-        return name in role.progress and role.progress[name].match_index >= self.config_index
+        """Whether a node gives votes that count: it has the active configuration, is not blank, and answers."""
+        progress = role.progress.get(name)
+        if progress is None or name in role.admissions or progress.match_index < self.config_index:
+            return False
+        return name == self.name or not self._is_silent(progress)
 
     def _pursue_goal(self, role: Leader, goal: Config) -> None:
         """Continue a change that has waited for its voters, if they are ready."""
@@ -141,10 +149,9 @@ class Membership(Snapshots):
 
     def _append_config(self, config: Config) -> Index:
         """Append a configuration, without the addresses of former members."""
-        if config.addresses:
-            members = config.members
-            addresses = tuple(item for item in config.addresses if item[0] in members)
-            config = msgspec.structs.replace(config, addresses=addresses)
+        members = config.members
+        addresses = tuple(item for item in config.addresses if item[0] in members)
+        config = msgspec.structs.replace(config, addresses=addresses, cluster_id=self.config.cluster_id)
         return self._append_own(EntryKind.CONFIG, msgspec.json.encode(config))
 
     def _config_changed(self) -> None:
@@ -157,6 +164,7 @@ class Membership(Snapshots):
         members = (self.name, *self.peers)
         next_index = self.log.last_index  # a new member is probed from here
         role.progress = {name: previous.get(name) or Progress(next_index, self.now_us) for name in members}
+        role.admissions = {name: role.admissions[name] for name in members if name in role.admissions}
         if role.transfer_to not in self.voters:
             role.transfer_to = None
 

@@ -27,6 +27,8 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False)
     pre: bool = False  # only asks whether it would be granted; no term changes (thesis 9.6)
     transfer: bool = False  # the leader asked for this election (thesis 3.10)
     priority: int = 0  # the candidate's; a voter with the same log and a higher priority rejects it
+    cluster_id: int = 0
+    is_pair: bool = False  # the candidate is one of two voters, so no majority has ever decided without it
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -37,6 +39,8 @@ class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     term: Term
     granted: bool
     pre: bool = False
+    blank_id: int = 0  # the voter's (`raft.core.admission`)
+    has_log: bool = False  # the voter has entries, so the cluster is not new
 
 
 class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
@@ -53,6 +57,7 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=Fals
     commit_index: Index
     read_seq: int
     entries: tuple[Entry, ...]
+    cluster_id: int = 0
 
 
 class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
@@ -72,6 +77,7 @@ class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False)
     hint_index: Index
     hint_term: Term
     read_seq: int
+    blank_id: int = 0  # the follower's (`raft.core.admission`)
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=False):
@@ -127,6 +133,15 @@ class ReadIndexReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=Fal
     index: Index
 
 
+class Admit(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
+    """The leader's notice that the blank node with this id may count from now on (`raft.core.admission`)."""
+
+    src: NodeId
+    dst: NodeId
+    term: Term
+    blank_id: int
+
+
 Message: TypeAlias = (
     RequestVote
     | VoteReply
@@ -137,4 +152,5 @@ Message: TypeAlias = (
     | TimeoutNow
     | ReadIndex
     | ReadIndexReply
+    | Admit
 )

@@ -36,7 +36,7 @@ class Options:
     uncommitted_bytes_max: int = 64 << 20
     pending_reads_max: int = 1024
     committed_per_turn_max: int = 256  # entries that the state machine is given in one batch
-    state_bytes_max: int = 512 << 20  # the quota on keys and values; a snapshot must stay below 1 GiB
+    state_bytes_max: int = 512 << 20  # the quota on keys and values
     sessions_max: int = 10_000
     leases_max: int = 10_000
     watches_max: int = 1_024  # requests that wait for a change

@@ -15,10 +15,11 @@ from splitbrain.raft.core.types import Entry, HardState, Index, NodeId, Snapshot
 
 
 class SaveHardState(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Replaces the term and the vote."""
+    """Replaces the `HardState`."""
 
     term: Term
     voted_for: NodeId | None
+    blank_id: int = 0
 
 
 class TruncateFrom(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -43,7 +44,14 @@ class SaveSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False
     snapshot: Snapshot
 
 
-Record: TypeAlias = SaveHardState | TruncateFrom | SaveEntries | SaveSnapshot
+class SnapshotPart(msgspec.Struct, frozen=True, gc=False):
+    """Changes nothing. It lets the storage write `data` up to `end` ahead of a `SaveSnapshot` with these data."""
+
+    data: bytes
+    end: int
+
+
+Record: TypeAlias = SaveHardState | TruncateFrom | SaveEntries | SaveSnapshot | SnapshotPart
 
 
 class Saved(msgspec.Struct, frozen=True):
@@ -64,7 +72,9 @@ def replay(records: Iterable[Record], start: Saved = NOTHING_SAVED) -> Saved:
     >>> first, other = Entry(1, 1, EntryKind.NOOP), Entry(1, 2, EntryKind.NOOP)
     >>> saved = replay([SaveEntries((first,)), SaveHardState(2, "a"), TruncateFrom(1), SaveEntries((other,))])
     >>> saved.hard_state, saved.entries == (other,)
-    (HardState(term=2, voted_for='a'), True)
+    (HardState(term=2, voted_for='a', blank_id=0), True)
+    >>> replay([SnapshotPart(b"data", 2)], saved) == saved
+    True
     """
     hard_state, snapshot = start.hard_state, start.snapshot
     entries = list(start.entries)
@@ -79,8 +89,8 @@ def replay(records: Iterable[Record], start: Saved = NOTHING_SAVED) -> Saved:
             entries += new
             next_index += len(new)
         elif isinstance(record, SaveHardState):
-            hard_state = HardState(record.term, record.voted_for)
-        else:
+            hard_state = HardState(record.term, record.voted_for, record.blank_id)
+        elif not isinstance(record, SnapshotPart):
             if isinstance(record, TruncateFrom):
                 first = entries[0].index if entries else 1
                 del entries[max(0, record.index - first) :]

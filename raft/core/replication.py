@@ -13,17 +13,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from operator import attrgetter
 
-from splitbrain.raft.core.base import Base
+import msgspec
+
+from splitbrain.raft.core.admission import Admission
 from splitbrain.raft.core.messages import AppendEntries, AppendReply, InstallSnapshot
 from splitbrain.raft.core.progress import Progress
-from splitbrain.raft.core.roles import Follower, Leader
+from splitbrain.raft.core.roles import Candidate, Follower, Leader, PendingAdmission
 from splitbrain.raft.core.types import Entry, EntryKind, Index, NodeId
 
 _match_index = attrgetter("match_index")
 _heard_us = attrgetter("heard_us")
 
 
-class Replication(Base):
+class Replication(Admission):
     """The part of the core that sends, accepts and commits entries."""
 
     __slots__ = ()
@@ -34,22 +36,26 @@ class Replication(Base):
         """Reinitialize `next_index` and `match_index`, and open the term with an entry."""
         next_index = self.log.last_index + 1
         members = (self.name, *self.peers)
+        blank_ids = self.role.blank_ids if isinstance(self.role, Candidate) else {}
         self.role = Leader({member: Progress(next_index, self.now_us) for member in members})
         self.leader = self.name
-        self._open_term()
+        if self.blank_id and not self.log.last_index:
+            self._found_cluster(self.role, blank_ids)
+        else:
+            self._open_term()
         self._send_heartbeats()
+
+    def _found_cluster(self, role: Leader, blank_ids: dict[NodeId, int]) -> None:
+        """Open the first term with the first membership, and let the blank nodes that have voted for it count."""
+        first = msgspec.structs.replace(self.config, cluster_id=self.blank_id)
+        index = self._append_own(EntryKind.CONFIG, msgspec.json.encode(first))
+        for name in self.peers:
+            if name in blank_ids:
+                role.admissions[name] = PendingAdmission(blank_ids[name], index, is_founder=True)
 
     def _open_term(self) -> None:
         """Append a no-op, because older entries and reads wait for a commit in this term (sections 5.4.2 and 8)."""
         self._append_own(EntryKind.NOOP, b"")
-
-    def _append_own(self, kind: EntryKind, data: bytes) -> Index:
-        """Append a new entry of this leader's term, and return its index."""
-        index = self.log.last_index + 1
-        assert isinstance(self.role, Leader), "nobody else appends of its own accord"
-        self.role.uncommitted_bytes += len(data)
-        self._append((Entry(index, self.term, kind, data),))
-        return index
 
     def _send_heartbeats(self) -> None:
         """Send AppendEntries to all peers, with entries where the window allows."""
@@ -95,9 +101,10 @@ class Replication(Base):
             entries, size = self.log.batch(prev_index + 1, count_max, self.options.bytes_per_append_max)
         self._send(
             AppendEntries(
-                self.name, peer, self.term, prev_index, prev_term, self.commit_index, role.read_seq, entries
+                self.name, peer, self.term, prev_index, prev_term, self.commit_index, role.read_seq, entries,
+                self.config.cluster_id,
             )
-        )
+        )  # fmt: skip
         progress.sent(prev_index + len(entries), size)
 
     def _on_append_reply(self, reply: AppendReply) -> None:
@@ -107,6 +114,8 @@ class Replication(Base):
         progress = role.progress[reply.src]
         progress.heard_us = self.now_us
         self._hear_read_seq(role, progress, reply.read_seq)
+        if reply.blank_id or role.admissions:
+            self._note_blank_id(role, reply)
         if reply.ok:
             if progress.accepted(reply.index):
                 if reply.index > self.commit_index:
@@ -114,6 +123,8 @@ class Replication(Base):
                 if self.config.goal is not None:
                     self._pursue_goal(role, self.config.goal)
                 self._finish_transfer(role)
+            if role.admissions:
+                self._send_admissions(role)
         elif progress.snapshot is None:
             self._on_rejection(progress, reply)
         # Send more, unless the commit above has removed this leader from the cluster and made it step down.
@@ -139,10 +150,14 @@ class Replication(Base):
                 if entry.term == self.term:
                     role.uncommitted_bytes -= len(entry.data)
             self.commit_index = index
+            if self.blank_id:  # it has appended this entry itself, so it needs no other leader to admit it
+                self._become_admitted()
             self._finish_config_change()
 
     def _quorum_index(self, role: Leader) -> Index:
         """Return the highest index that a majority holds durably."""
+        if role.admissions:
+            return self._quorum_index_with_blank_nodes(role)
         return self._reached(role, _match_index)
 
     def _may_commit(self, index: Index) -> bool:
@@ -151,14 +166,11 @@ class Replication(Base):
 
     def _lost_contact(self, role: Leader) -> bool:
         """Whether no majority has answered for a whole election timeout (CheckQuorum, thesis 6.2)."""
-        if not self.options.check_quorum:
-            return False
-        role.progress[self.name].heard_us = self.now_us
-        return self.now_us - self._reached(role, _heard_us) > self.options.election_timeout_us_max
+        return self.options.check_quorum and not self._hears_majority(role, self.now_us)
 
-    def _is_silent(self, progress: Progress) -> bool:
-        """Whether a member has not answered for an election timeout."""
-        return self.now_us - progress.heard_us > self.options.election_timeout_us_max
+    def _hears_majority(self, role: Leader, now_us: int) -> bool:
+        role.progress[self.name].heard_us = now_us
+        return now_us - self._reached(role, _heard_us) <= self.options.election_timeout_us_max
 
     # -- follower ----------------------------------------------------------------------------------
 
@@ -220,6 +232,9 @@ class Replication(Base):
     def _reply(self, append: AppendEntries, *, ok: bool, index: Index) -> None:
         # A rejection hints at the last entry that may match: at or before `index`, with a term of at most `prev_term`.
         hint_index, hint_term = (0, 0) if ok else self.log.last_not_above(index, append.prev_term)
+        read_seq = self._confirmed_round(append)
         self._send(
-            AppendReply(self.name, append.src, self.term, ok, index, hint_index, hint_term, append.read_seq)
+            AppendReply(
+                self.name, append.src, self.term, ok, index, hint_index, hint_term, read_seq, self.blank_id
+            )
         )

@@ -30,6 +30,14 @@ class RemoteRead(NamedTuple):
     read_id: int
 
 
+class PendingAdmission(NamedTuple):
+    """A blank member, which the leader admits once the entry at `entry_index` is committed."""
+
+    blank_id: int
+    entry_index: Index
+    is_founder: bool = False  # it has elected this leader in the first election, and counts already
+
+
 @dataclass(slots=True)
 class Follower:
     """The passive role, which replies to candidates and the leader."""
@@ -52,6 +60,8 @@ class Candidate:
     granted: list[NodeId] = field(default_factory=list)
     refused: list[NodeId] = field(default_factory=list)
     transfer: bool = False  # the leader has asked for this election, to hand over its leadership
+    blank_ids: dict[NodeId, int] = field(default_factory=dict)  # of the blank nodes in `granted`
+    has_met_log: bool = False  # a node that has entries has replied
 
 
 @dataclass(slots=True)
@@ -68,6 +78,7 @@ class Leader:
 
     name: ClassVar[str] = "leader"
     progress: dict[NodeId, Progress]
+    admissions: dict[NodeId, PendingAdmission] = field(default_factory=dict)
     read_seq: int = 0  # the number of the newest round of confirmation
     waiting_reads: list[Any] = field(default_factory=list)  # contexts of reads that have no round yet
     read_rounds: deque[ReadRound] = field(default_factory=deque)

@@ -19,6 +19,8 @@ snapshot, and so on forever. So the leader keeps the entries that follow the sna
 
 from __future__ import annotations
 
+from typing import cast
+
 from splitbrain.raft.core.messages import AppendReply, InstallSnapshot, SnapshotReply
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.core.replication import Replication
@@ -104,7 +106,7 @@ class Snapshots(Replication):
                 snapshot.config,
                 len(snapshot.data),
                 start,
-                snapshot.data[start : start + self.options.snapshot_chunk_bytes],
+                bytes(snapshot.data[start : start + self.options.snapshot_chunk_bytes]),
                 self.role.read_seq,
             )
         )
@@ -136,11 +138,14 @@ class Snapshots(Replication):
             self._have_snapshot(chunk, self.commit_index)  # all that it covers is committed here
             return
         self._take_chunk(role, chunk)
-        if len(role.partial) < chunk.size:
-            received = len(role.partial)
-            self._send(SnapshotReply(self.name, chunk.src, self.term, chunk.index, received, chunk.read_seq))
+        # A copy of large data would block the node, so the buffer itself is passed on. It is complete, and stays as is.
+        snapshot = Snapshot(chunk.index, chunk.index_term, chunk.config, cast("bytes", role.partial))
+        received = len(role.partial)
+        if received < chunk.size or not self.prepare_install(snapshot):
+            read_seq = self._confirmed_round(chunk)
+            self._send(SnapshotReply(self.name, chunk.src, self.term, chunk.index, received, read_seq))
             return
-        self._install(Snapshot(chunk.index, chunk.index_term, chunk.config, bytes(role.partial)))
+        self._install(snapshot)
         role.partial = bytearray()
         role.partial_index = 0
         self._have_snapshot(chunk, chunk.index)
@@ -179,6 +184,6 @@ class Snapshots(Replication):
         self._send(
             AppendReply(
                 self.name, chunk.src, self.term, ok=True, index=index,
-                hint_index=0, hint_term=0, read_seq=chunk.read_seq,
+                hint_index=0, hint_term=0, read_seq=self._confirmed_round(chunk), blank_id=self.blank_id,
             )
         )  # fmt: skip

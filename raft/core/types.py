@@ -41,6 +41,7 @@ class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
     While `outgoing` is not empty, the configuration is joint: elections and commitment need a majority of `voters` and
     one of `outgoing`. Learners receive the log, but count towards no majority. `addresses` is opaque to the core.
     `goal` is a requested membership that waits until its voters have the log (`raft.core.membership`).
+    `cluster_id` is drawn by the first leader (`raft.core.admission`); it is 0 before that, and in older data.
     """
 
     voters: tuple[NodeId, ...] = ()
@@ -48,6 +49,7 @@ class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
     learners: tuple[NodeId, ...] = ()
     addresses: tuple[tuple[NodeId, str], ...] = ()
     goal: Config | None = None
+    cluster_id: int = 0
 
     @property
     def members(self) -> tuple[NodeId, ...]:
@@ -69,3 +71,4 @@ class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     term: Term = 0
     voted_for: NodeId | None = None
+    blank_id: int = 0  # from a start with an empty disk until the node is admitted (`raft.core.admission`)

@@ -15,7 +15,17 @@ from itertools import permutations
 from random import Random
 from typing import Any
 
-from splitbrain.raft.core import Core, Leader, Message, Options, Ready, Record, SaveEntries, replay
+from splitbrain.raft.core import (
+    Core,
+    Leader,
+    Message,
+    Options,
+    Ready,
+    Record,
+    SaveEntries,
+    SaveHardState,
+    replay,
+)
 from splitbrain.raft.invariants import Invariants
 
 HOP_US = 1_000
@@ -101,6 +111,11 @@ class Cores:
         assert isinstance(self.disks[name].pop(), SaveEntries)
         self.start(name)
 
+    def lose_disk(self, name: str) -> None:
+        """Restart a node with an empty disk, as `Node.start` does."""
+        self.disks[name] = [SaveHardState(0, None, self._random.randrange(1, 1 << 48))]
+        self.start(name)
+
     def isolate(self, names: str) -> None:
         """Hold the messages between these nodes and the others."""
         self.held |= {(a, b) for a, b in permutations(self.names, 2) if (a in names) != (b in names)}
@@ -150,7 +165,7 @@ class Cores:
 
     def deliver(self, message: Message) -> None:
         """Hand a message to its recipient, if that is running. The network keeps any copy that it has."""
-        if message.dst in self.cores:
+        if message.dst in self.cores and not self[message.dst].is_foreign(message):
             self[message.dst].step(message, self.now_us)
             self._turn(message.dst)
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.raft.api import (
     Command,
@@ -27,6 +27,14 @@ from splitbrain.raft.api import (
 )
 from splitbrain.raft.core import Message, Options, Record, Saved, replay
 from splitbrain.raft.node import DEFAULTS, Node
+
+
+class Flags(NamedTuple):
+    """What a server's command line gives it."""
+
+    members: Sequence[str]
+    options: Options
+    joining: bool = False
 
 
 class _Call:
@@ -128,9 +136,9 @@ class World:
         self.events = 0  # the number of scheduled callbacks that have run
         self.names = tuple(names) if names else tuple(f"n{number}" for number in range(1, size + 1))
         self.disks = {name: Disk(self, name) for name in self.names}
+        self.flags: dict[str, Flags] = {}  # of each node's last start
         self.nodes: dict[str, Node] = {}
         self._node_class, self._options = node, options
-        self._classes: dict[str, type[Node]] = {}
         self._hosts: dict[str, _Host] = {}
         self._heap: list[tuple[int, int, _Call]] = []
         self._scheduled = 0  # numbers the callbacks, so that those due at the same time run in order
@@ -141,14 +149,11 @@ class World:
 
     # -- faults ------------------------------------------------------------------------------------
 
-    def add(self, name: str, node: type[Node]) -> Node:
-        """Start an additional node of the given class. It still has to be made a member."""
-        self.disks[name] = Disk(self, name)
-        self._classes[name] = node
-        return self.start(name)
-
-    def start(self, name: str) -> Node:
-        """Start a node from its disk."""
+    def start(self, name: str, flags: Flags | None = None) -> Node:
+        """Start a node from its disk, by default with the flags of its last start."""
+        if name not in self.disks:
+            self.disks[name] = Disk(self, name)
+        flags = self.flags[name] = flags or self.flags.get(name) or Flags(self.names, self._options)
         host = _Host(self, name, self.disks[name])
 
         def observe(event: str, **fields: Any) -> None:
@@ -156,7 +161,7 @@ class World:
             if self.on_event:
                 self.on_event(name, event)
 
-        node = self._classes.get(name, self._node_class)(name, self.names, host, self._options, observe)
+        node = self._node_class(name, flags.members, host, flags.options, observe, joining=flags.joining)
         self._hosts[name], self.nodes[name] = host, node
         if self.on_start:
             self.on_start(name)
@@ -169,11 +174,15 @@ class World:
         self._hosts[name].alive = False
         self.disks[name].crash()
 
-    def restart(self, name: str) -> None:
+    def lose_disk(self, name: str) -> None:
+        """Erase the disk of a node that is down."""
+        self.disks[name].durable.clear()
+
+    def restart(self, name: str, flags: Flags | None = None) -> None:
         """Kill a node if it is running, and start it again."""
         if not self.nodes[name].stopped:
             self.crash(name)
-        self.start(name)
+        self.start(name, flags)
 
     def pause(self, name: str) -> None:
         """Freeze a node. Its events wait until `resume`."""
@@ -216,7 +225,7 @@ class World:
             self.later(low + int(random() * (high - low)), self._deliver, src, dst, message, owner=dst)
 
     def _deliver(self, src: str, dst: str, message: Message) -> None:
-        if (src, dst) not in self.blocked:
+        if (src, dst) not in self.blocked and dst in self.nodes:
             self.nodes[dst].on_message(message)
 
     def run(self, *, ms: int, until: Callable[[], bool] | None = None) -> None:

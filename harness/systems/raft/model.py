@@ -133,6 +133,8 @@ class StoreModel:
         if entry.quota_bytes and self.used_bytes > bytes_max:
             self._records, self._changed, reply = records_before, {}, api.OverLimit("")
         self._commit()
+        if isinstance(reply, api.Refused):  # a retry may find room
+            return reply
         # Make the client the most recent writer, and evict the least recent implicit session if there are too many.
         self._replies.pop(client, None)
         self._replies[client] = (entry.seq, reply)

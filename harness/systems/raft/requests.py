@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.raft.api import Query, Reply, Request, Response
+from splitbrain.raft.api import Query, Refused, Reply, Request, Response
 from splitbrain.raft.node import Node
 
 
@@ -41,11 +41,13 @@ def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
 
         def _execute(self, request: Request) -> Response:
             index = self.node.applied_index + 1  # the node advances it afterwards
-            if request.client:  # without a client, a retry cannot be recognized
+            response = base_execute(self, request)
+            # Without a client, a retry cannot be recognized. A rejected request has had no effect.
+            if request.client and type(response) is not Refused:
                 first = executed_at.setdefault((request.client, request.seq), index)
                 if first != index:
                     watch.report_violation(_repeated_write(self.node.name, request, first, index))
-            return base_execute(self, request)
+            return response
 
     class RequestChecked(node_class):  # type: ignore[valid-type, misc]
         machine_class = Machine

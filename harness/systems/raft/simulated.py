@@ -35,7 +35,10 @@ def process(
     host.storage = SimStorage(host)
     watch.restarted(host.name)
     node_class = _node_class(bug, watch)
-    node = node_class(host.name, nodes, host, options, host.observer, joining=host.joins)
+    # Without the protocol that founds a cluster, stored plans meet the leaders and times that they were shrunk for.
+    node = node_class(
+        host.name, nodes, host, options, host.observer, joining=host.joins, is_founder=not host.joins
+    )
     return SimNode(node)
 
 

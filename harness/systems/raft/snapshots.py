@@ -11,7 +11,7 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import count
 
 from splitbrain.harness.systems.invariants import InvariantViolation
@@ -38,32 +38,43 @@ def with_snapshot_checks(
         __slots__ = ("node",)
         node: Node
 
-        def snapshot(self) -> bytes:
-            data = unchecked_snapshot(self)
-            if is_due(next(snapshot_numbers)) and self._restore_fresh(data).digest() != self.digest():
+        def snapshot(self, step_bytes: int) -> Iterator[bytes]:
+            pieces = unchecked_snapshot(self, step_bytes)
+            return self._checked(pieces, self.digest()) if is_due(next(snapshot_numbers)) else pieces
+
+        def _checked(self, pieces: Iterator[bytes], digest: str) -> Iterator[bytes]:
+            """Pass the pieces on, and compare them with the state as it was when the snapshot began."""
+            seen = []
+            for piece in pieces:
+                seen.append(piece)
+                yield piece
+            loaded = KeyValue(self.own_limits)
+            for _ in loaded.load(b"".join(seen), KeyValue()):
+                pass
+            if self._restore_fresh(loaded).digest() != digest:
                 report(
                     InvariantViolation(
                         "Whole Snapshots", f"{self.node.name} took a snapshot that lacks part of its state"
                     )
                 )
-            return data
 
-        def restore(self, data: bytes) -> None:
-            due = is_due(next(restore_numbers))
-            if due:
-                _read_all(self)  # builds any index or cache of the old state
-            unchecked_restore(self, data)
-            if not due:
+        def restore(self, loaded: KeyValue) -> None:
+            if not is_due(next(restore_numbers)):
+                unchecked_restore(self, loaded)
                 return
-            fresh = self._restore_fresh(data)
-            if fresh.digest() != self.digest():
+            _read_all(self)  # builds any index or cache of the old state
+            fresh = self._restore_fresh(loaded)
+            # The two machines share what `loaded` holds, so look at the fresh one first.
+            digest, answer = fresh.digest(), _read_all(fresh)
+            unchecked_restore(self, loaded)
+            if digest != self.digest():
                 report(
                     InvariantViolation(
                         "Whole Snapshots",
                         f"{self.node.name} installed a snapshot, but kept state that is not in the snapshot",
                     )
                 )
-            elif _read_all(fresh) != _read_all(self):
+            elif answer != _read_all(self):
                 report(
                     InvariantViolation(
                         "Whole Snapshots",
@@ -72,15 +83,9 @@ def with_snapshot_checks(
                     )
                 )
 
-        def _restore_fresh(self, data: bytes) -> KeyValue:
-            options = self.node.options
-            machine = machine_class(
-                options.sessions_max,
-                options.leases_max,
-                options.watch_events_max,
-                options.watch_events_bytes_max,
-            )
-            unchecked_restore(machine, data)
+        def _restore_fresh(self, loaded: KeyValue) -> KeyValue:
+            machine = machine_class(self.own_limits)
+            unchecked_restore(machine, loaded)
             return machine
 
     return SnapshotChecked

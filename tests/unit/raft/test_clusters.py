@@ -403,7 +403,7 @@ def test_an_outgoing_voter_learns_a_joint_configuration_from_a_snapshot():
     cluster = led_by_a(snapshot_trailing=0)
     cluster.isolate("c")
     cluster.change("a", "ab")
-    assert cluster.run(10, lambda: not cluster["a"].config.outgoing)
+    assert cluster.run(10, lambda: cluster["a"].config == Config(("a", "b")))
     cluster.compact("b")
     cluster.compact("a")
     joint = cluster["a"].snapshot
@@ -554,7 +554,7 @@ def test_a_change_to_the_present_members_changes_nothing():
 def test_writes_that_follow_the_removal_of_their_leader_need_the_new_majority():
     cluster = led_by_a()
     cluster.change("a", "bc")
-    cluster.run(10, lambda: not cluster["a"].config.outgoing)
+    assert cluster.run(10, lambda: cluster["a"].config == Config(("b", "c")))
     cluster.isolate("c")
     index = cluster.write("a")
     cluster.run(100)
@@ -810,8 +810,9 @@ def test_a_new_voter_takes_over_in_the_joint_configuration_and_completes_it():
     cluster = led_by_a("abc", "d")
     change(cluster, "abc", "d")
     cluster.run(100)
-    cluster.held = {("a", "b"), ("a", "c")}  # so that a cannot complete the change
     cluster.change("a", "bcd")
+    assert cluster.run(10, lambda: cluster["a"].config.outgoing)
+    cluster.held = {("a", "b"), ("a", "c")}  # so that a cannot complete the change
     cluster.transfer("a", "d")
     assert cluster.run(100, lambda: cluster.leaders == ["d"])
     assert cluster.run(100, lambda: not cluster["d"].is_changing_config)

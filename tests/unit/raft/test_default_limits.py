@@ -106,14 +106,6 @@ def test_the_quota():
     assert isinstance(apply(store, Put("000", value + "a"), "one more"), OverLimit)
 
 
-@pytest.mark.long
-def test_the_size_of_a_snapshot():
-    parts = [bytes(MIB)] * (framing.FRAME_BYTES_MAX // MIB)
-    assert framing.header_of(*parts)[:4] == framing.FRAME_BYTES_MAX.to_bytes(4, "little")
-    with pytest.raises(OSError, match=f"at most {framing.FRAME_BYTES_MAX}"):
-        framing.header_of(*parts, b"a")
-
-
 @pytest.mark.parametrize(
     ("limit", "command"),
     [

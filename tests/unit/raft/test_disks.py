@@ -20,6 +20,7 @@ from splitbrain.raft.core import (
 from splitbrain.raft.kv import KeyValue, encode_command
 from splitbrain.raft.storage import MemoryStorage
 from tests.support.invariants import brief, violated_in
+from tests.support.raft_snapshots import restore, snapshot_of
 
 WRITTEN = (SaveHardState(3, "b"), SaveEntries(tuple(Entry(at, 2, EntryKind.NOOP) for at in (1, 2))))
 
@@ -109,7 +110,7 @@ def test_a_restored_machine_answers_from_what_was_restored(machine_class, is_rig
     machine.apply(encode_command(Request("c", 1, Put("x", 1))))
     other = KeyValue()
     other.apply(encode_command(Request("c", 1, Put("y", 1))))
-    machine.restore(other.snapshot())
+    restore(machine, snapshot_of(other))
     assert list(map(brief, said)) == (
         []
         if is_right

@@ -16,7 +16,7 @@ from tests.support.raft_processes import free_ports
 REMEDIES = {
     errno.ENOSPC: "No space left on device; free some space, and start this server again",
     errno.EDQUOT: "Disk quota exceeded; raise the quota or remove other files, and start this server again",
-    errno.EIO: "Input/output error; the device is failing: move the data to another one, or remove",
+    errno.EIO: "Input/output error; the device is failing: move the data to another one, or start",
     errno.EROFS: "Read-only file system; mount its file system such that it can be written, or name a directory",
     errno.EACCES: "Permission denied; give this server's user read and write permission on it",
     errno.EISDIR: "Is a directory; name a directory that can be written",

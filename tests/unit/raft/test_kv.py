@@ -6,6 +6,8 @@ from hypothesis import strategies as st
 
 from splitbrain.raft.api import Cas, Delete, Done, Get, Mismatch, Put, Range, Request, Txn, Unknown
 from splitbrain.raft.kv import KeyValue, encode_command
+from splitbrain.raft.limits import TableLimits
+from tests.support.raft_snapshots import restore, snapshot_of
 
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
@@ -65,7 +67,7 @@ def test_any_json_comes_back_as_it_was(value):
     Client(store)(Put("x", value))
     assert store.query(Get("x")).value == value
     copy = KeyValue()
-    copy.restore(store.snapshot())
+    restore(copy, snapshot_of(store))
     assert copy.query(Get("x")).value == value
     assert copy.digest() == store.digest()
 
@@ -89,7 +91,7 @@ def test_a_request_overtaken_by_a_later_one_of_its_client_is_not_applied():
 
 
 def test_sessions_are_bounded_and_forgotten_in_the_order_of_the_log():
-    store = KeyValue(sessions_max=2)
+    store = KeyValue(TableLimits(sessions_max=2))
     one, two, three = (Client(store, name) for name in ("one", "two", "three"))
     one(Put("x", 1), seq=1)
     two(Put("x", 2), seq=1)
@@ -107,7 +109,7 @@ def test_a_snapshot_has_the_sessions():
     client(Put("x", 1), seq=1)
     client(Cas("x", 5, 6), seq=2)
     copy = KeyValue()
-    copy.restore(store.snapshot())
+    restore(copy, snapshot_of(store))
     again = Client(copy)
     copy_before = copy.digest()
     assert again(Cas("x", 5, 6), seq=2).current == 1

@@ -25,7 +25,9 @@ from splitbrain.raft.api import (
 from splitbrain.raft.bugs.catalogue import assemble
 from splitbrain.raft.core import Options
 from splitbrain.raft.kv import KeyValue, encode_clock, encode_command
+from splitbrain.raft.limits import TableLimits
 from splitbrain.raft.node import Node
+from tests.support.raft_snapshots import restore, snapshot_of
 from tests.support.raft_world import World
 
 MS = 1000
@@ -42,7 +44,7 @@ class Client:
 
 @pytest.fixture
 def store():
-    return KeyValue(sessions_max=2, leases_max=3)
+    return KeyValue(TableLimits(sessions_max=2, leases_max=3))
 
 
 @pytest.fixture
@@ -193,8 +195,8 @@ def test_a_snapshot_has_leases_sessions_and_the_time(store, client):
     client(Put("x", 1, "l"))
     session = opened(store)
     session(Put("y", 1), 1010)
-    copy = KeyValue(sessions_max=2, leases_max=3)
-    copy.restore(store.snapshot())
+    copy = KeyValue(TableLimits(sessions_max=2, leases_max=3))
+    restore(copy, snapshot_of(store))
     assert copy.digest() == store.digest()
     for one in (store, copy):
         assert Client(one, session.name)(Put("y", 1), 1050, seq=1).revision == 2

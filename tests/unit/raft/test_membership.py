@@ -20,8 +20,7 @@ from splitbrain.raft.core import (
     VoteReply,
 )
 from splitbrain.raft.invariants import Invariants
-from splitbrain.raft.node import Node
-from tests.support.raft_world import World
+from tests.support.raft_world import Flags, World
 
 PLAIN = Options(pre_vote=False, check_quorum=False)
 
@@ -235,12 +234,8 @@ def test_a_cluster_is_replaced_node_by_node_under_load():
     world.run(ms=1000)
     assert isinstance(world.call(world.leader(), Put("x", 1)), Done)
 
-    class Joiner(Node):
-        def __init__(self, name, peers, host, options, observer):
-            super().__init__(name, (), host, options, observer, joining=True)
-
     for name in ("n4", "n5", "n6"):
-        world.add(name, Joiner)
+        world.start(name, Flags((), Options(), joining=True))
     world.after_event = lambda: [invariants.check(node.core) for node in world.nodes.values()]
     leader = world.nodes[world.leader()]
     assert isinstance(leader.change_config(["n1", "n2", "n3"], ["n4", "n5", "n6"]), int)
@@ -286,10 +281,12 @@ def test_learners_that_have_caught_up_become_voters_by_themselves():
         settle(core)
 
     heartbeat()
+    for peer in ("b", "d"):
+        ok(core, peer, 103)
     assert (core.voters, core.config.learners) == (("a", "b", "c", "d"), ("e",))
     heartbeat()  # one change at a time
     assert core.config.outgoing == ("a", "b", "c")
-    for index in (103, 104):
+    for index in (104, 105):
         for peer in ("b", "c", "d"):
             ok(core, peer, index)
     heartbeat()  # e lags: nothing to do

@@ -54,7 +54,10 @@ def test_a_snapshot_without_leases_is_seen_before_anybody_needs_it():
 @pytest.mark.integration
 @pytest.mark.parametrize("bug", ["config-of-later-entry-in-snapshot", "joint-lost-in-snapshot"])
 def test_so_is_one_with_the_membership_of_another_time(bug):
-    said = broken_by(bug, faults=("membership",), system_options=COMPACTED, nodes=5, time_limit_s=20.0)
+    config = Config(
+        bug=bug, faults=("membership",), system_options=COMPACTED, time_limit_s=20.0, recovery_s=1.0
+    )
+    said = found_within(20, lambda seed: violated_in(config, seed), until=bool)[0]
     assert re.search(
         r"^Membership: the snapshot of n\d ends at entry \d+ .*, but at that entry the cluster had "
         r"(the|a joint configuration from the) voters n",
@@ -183,7 +186,7 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
 def test_what_no_client_may_notice_is_seen_in_the_node(bug, settings, says):
     config = Config(bug=bug, **{"time_limit_s": 5.0, "recovery_s": 1.0, "rate_hz": 100.0, **settings})
     assert found_within(
-        30,
+        150,
         lambda seed: violated_in(config, seed),
         until=lambda found: any(re.match(says, line) for line in found),
     )

@@ -24,6 +24,8 @@ from splitbrain.raft.api import (
     prefix_end,
 )
 from splitbrain.raft.kv import KeyValue, encode_command
+from splitbrain.raft.limits import TableLimits
+from tests.support.raft_snapshots import restore, snapshot_of
 
 
 class Client:
@@ -37,7 +39,7 @@ class Client:
 
 @pytest.fixture
 def store():
-    return KeyValue(events_max=10)
+    return KeyValue(TableLimits(watch_events_max=10))
 
 
 @pytest.fixture
@@ -256,15 +258,15 @@ def test_ranges_are_in_order_whatever_was_put_and_removed_between_them(seed):
 
 
 def test_large_changes_are_forgotten_sooner():
-    store = KeyValue(events_bytes_max=100)
+    store = KeyValue(TableLimits(watch_events_bytes_max=100))
     client = Client(store)
     for number in range(9):
         client(Put("x", "y" * (18 + 10 * (number == 8))))  # 20 bytes as JSON, and 30
     assert [event["mod_revision"] for event in seen(store, "x", after=5)["events"]] == [6, 7, 8, 9]
     assert store.events(Watch("x"), 4) == Compacted(5)
     client(Delete("x"))
-    copy = KeyValue(events_bytes_max=100)
-    copy.restore(store.snapshot())
+    copy = KeyValue(TableLimits(watch_events_bytes_max=100))
+    restore(copy, snapshot_of(store))
     for one in (store, copy):
         Client(one, "other")(Put("x", "y" * 200))
     assert copy.digest() == store.digest()
@@ -284,8 +286,8 @@ def test_a_snapshot_has_the_changes(store, client):
     for number in range(12):
         client(Put(f"k{number % 3}", number))
     client(Delete("k1"))
-    copy = KeyValue(events_max=10)
-    copy.restore(store.snapshot())
+    copy = KeyValue(TableLimits(watch_events_max=10))
+    restore(copy, snapshot_of(store))
     assert copy.digest() == store.digest()
     assert copy.events(Watch("", "z"), 5) == store.events(Watch("", "z"), 5)
     assert copy.events(Watch("", "z"), 2) == store.events(Watch("", "z"), 2) == Compacted(3)

@@ -100,7 +100,9 @@ def test_the_leader_stamps_the_quota_only_near_a_limit_and_a_restart_repeats_the
     assert rejected[0] == 413
     read, log = responses(request("GET /v1/keys/y"), request("GET /v1/log"), disk=disk)
     assert json.loads(read[1])["value"] is None
-    assert [len(entry["request"]) for entry in json.loads(log[1])["entries"] if entry["request"]] == [3, 5]
+    put, txn = [entry["request"] for entry in json.loads(log[1])["entries"] if entry["request"]]
+    assert put[4] == 0
+    assert txn[4] == 512 << 20
 
 
 def connect(server, **options):
@@ -249,12 +251,11 @@ def test_a_log_with_valid_checksums_and_invalid_records_is_corrupt(data, message
 
 
 @pytest.mark.parametrize("size", [10, 1 << 20])
-def test_a_snapshot_file_has_one_format_at_every_size_and_its_state_is_checked(size):
+def test_the_state_in_a_snapshot_file_is_checked(size):
     disk, snapshot = MemoryDisk(), Snapshot(1, 1, Config(("n1",)), b"a" * size)
     wal = Wal(disk)
     wal.load()
     wal.commit([SaveSnapshot(snapshot)])
-    assert b"raft-snapshot 1\n" + frame(pack(snapshot)) in disk.files.values()
     with pytest.raises(CorruptLog, match="holds no state of the store"):
         responses(disk=disk)
 

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.raft import keys, kv, limits, sessions, watches
+from splitbrain.raft import keys, limits, sessions, watches
 from splitbrain.raft.api import (
     BadSnapshot,
     Cas,
@@ -27,6 +27,7 @@ from splitbrain.raft.api import (
     Watch,
 )
 from splitbrain.raft.kv import KeyValue, encode_clock, encode_command
+from tests.support.raft_snapshots import restore, snapshot_of
 
 QUOTA = 1 << 30
 MIB = 1 << 20
@@ -143,7 +144,7 @@ def test_old_replies_leave_the_cache_alike_on_all_replicas_and_are_not_applied_a
     txn = Txn((("append", "l", 1), ("r", "x", None)))
     entries = [encode_command(Request(client, 1, txn), 1) for client in ("z", opened, "b", "a")]
     answers = [store.apply(entry) for entry in entries[:2]]
-    restored.restore(store.snapshot())
+    restore(restored, snapshot_of(store))
     for entry in entries[2:]:
         answers.append(store.apply(entry))
         restored.apply(entry)
@@ -207,20 +208,27 @@ def test_many_watches_are_answered_over_several_turns_and_miss_nothing(monkeypat
     ] * 4
 
 
-def test_a_snapshot_that_is_encoded_in_batches_has_the_same_bytes(monkeypatch):
+@pytest.mark.parametrize("step_bytes", [1, 300])
+def test_a_snapshot_in_batches_is_the_same_json_whatever_changes_meanwhile(step_bytes):
     store = Store()
     for command in (Grant(9, "l"), *(Put(key, text(20), "l") for key in "abcde"), Delete("a")):
         store.run(command)
-    whole, empty = store.snapshot(), Store().snapshot()
-    monkeypatch.setattr(kv, "_STREAMED_BYTES_MIN", 0)
-    monkeypatch.setattr(kv, "_BATCH_BYTES", 50)
-    assert (store.snapshot(), Store().snapshot()) == (whole, empty)
+    whole, digest = snapshot_of(store, 1 << 20), store.digest()
+    pieces = store.snapshot(step_bytes)
+    for command in (Put("b", 1), Delete("c"), Put("z", 1)):
+        store.run(command)
+    data = b"".join(pieces)
+    assert data.count(b"\n") > 4
+    assert data.replace(b"\n", b"") == whole
+    restore(store, data)
+    assert store.digest() == digest
+    assert store.leases.key_count == 4
 
 
 @pytest.mark.parametrize("data", [b"", b"{}", b'{"keys":"\xff"}', b'{"x":' + b"[" * 100_000])
 def test_what_is_no_snapshot_is_reported(data):
     with pytest.raises(BadSnapshot, match="holds no state"):
-        KeyValue().restore(data)
+        restore(KeyValue(), data)
 
 
 KEYS = st.sampled_from(["a", "b", "c", "d\0", "\N{EURO SIGN}"])
@@ -259,7 +267,7 @@ def test_generated_requests_are_decided_alike_and_a_rejected_one_changes_nothing
         store, unlimited = Store(), Store()
         for command in (Grant(1_000, "l"), *commands):
             replica = Store()
-            replica.restore(store.snapshot())
+            restore(replica, snapshot_of(store))
             replica.seq = store.seq
             before = store.data()
             entry = encode_command(Request("c", 1, command))

@@ -240,7 +240,9 @@ def test_damage_before_durable_records_is_refused():
     damaged = bytearray(disk.files[name])
     damaged[30] ^= 1
     disk.files[name] = bytes(damaged)
-    with pytest.raises(CorruptLog, match=f"{name} is damaged at byte 11, in what was durable. Restore"):
+    with pytest.raises(
+        CorruptLog, match=f"{name} is damaged at byte 11, in what was durable. If other members"
+    ):
         opened(disk)
 
 
@@ -313,7 +315,7 @@ def test_a_damaged_checkpoint_that_records_follow_is_refused_also_where_the_log_
     damaged[30] ^= 1
     disk.files |= {**before, name: bytes(damaged)}  # as after a power cut before the removal was durable
     with pytest.raises(
-        CorruptLog, match=f"the checkpoint of {name} is damaged, and records follow it. Restore"
+        CorruptLog, match=f"the checkpoint of {name} is damaged, and records follow it. If other members"
     ):
         opened(disk)
 
@@ -332,7 +334,7 @@ def test_snapshots_without_a_log_are_no_new_node():
     disk = written()
     opened(disk)[0].commit(HISTORY[3])
     disk.files = {name: data for name, data in disk.files.items() if name.startswith("snapshot-")}
-    with pytest.raises(CorruptLog, match=r"there are snapshots and no log\. Restore"):
+    with pytest.raises(CorruptLog, match=r"there are snapshots and no log\. If other members"):
         opened(disk)
 
 
