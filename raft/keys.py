@@ -192,14 +192,12 @@ class Keys:
             self.compacted = self.revision
             changed = itertools.islice(changed, excess, None)
         for key in changed:
-            self._add_event(_stored_event(self.revision, key, self.records.get(key)))
+            event = _stored_event(self.revision, key, self.records.get(key))
+            self._events.append(event)
+            self.events_bytes += _size(event)
+            self._event_names_bytes += _names_bytes(event)
         self._before.clear()
         self._trim_events()
-
-    def _add_event(self, event: StoredRecord) -> None:
-        self._events.append(event)
-        self.events_bytes += _size(event)
-        self._event_names_bytes += _names_bytes(event)
 
     def limit_events(self, events_max: int, events_bytes_max: int) -> None:
         """Change the limits on the changes that are kept."""
@@ -290,9 +288,9 @@ class Keys:
 
     def fits_one_step(self, step_bytes: int) -> bool:
         """Whether all records and events together are a single batch."""
-        count = len(self.records) + len(self._events)
         size_bytes = self.size_bytes + self.events_bytes + self._event_names_bytes
-        return size_bytes + _WORK_BYTES_PER_RECORD * count <= step_bytes
+        # Events are kept in snapshot form, so only their size counts.
+        return size_bytes + _WORK_BYTES_PER_RECORD * len(self.records) <= step_bytes
 
     def batches(self, step_bytes: int) -> tuple[Iterator[list[StoredRecord]], Iterator[list[StoredRecord]]]:
         """Return the present records and events in batches, which later changes do not affect.
@@ -310,8 +308,9 @@ class Keys:
 
     def load_events(self, batch: list[StoredRecord]) -> None:
         """Add events of a snapshot."""
-        for event in batch:
-            self._add_event(_copied(event))  # a decoded raw value holds on to the whole snapshot
+        self._events.extend(map(_copied, batch))  # a decoded raw value holds on to the whole snapshot
+        self.events_bytes += sum(map(_size, batch))
+        self._event_names_bytes += sum(map(_names_bytes, batch))
         self._trim_events()
 
 
