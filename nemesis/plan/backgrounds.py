@@ -13,7 +13,8 @@ from random import Random
 from splitbrain.nemesis.draws import deck, log_uniform, pick, shuffled, uniform
 from splitbrain.nemesis.plan.basic_faults import SYNC_FAILOVER_MS_MAX
 from splitbrain.nemesis.plan.failovers import Step, held_syncs, windows
-from splitbrain.nemesis.plan.faults import Aim, Change, ClockSkew, Disk, Membership, Partition
+from splitbrain.nemesis.plan.fault_base import Aim
+from splitbrain.nemesis.plan.faults import Change, ClockSkew, Disk, Membership, Partition
 from splitbrain.nemesis.plan.variants import Nodes
 
 #: A condition of one node lasts for a turn, and moves to another node after a gap.

@@ -15,6 +15,8 @@ Most faults extend `Aimed`, which has two fields: `nodes`, the nodes to hit, and
 '{"fault":"partition","topology":"leader","nodes":["n2"]}'
 """
 
+# ruff: noqa: PLC0414 - re-exports
+
 from __future__ import annotations
 
 from typing import Any, Literal, TypeAlias, get_args
@@ -22,17 +24,16 @@ from typing import Any, Literal, TypeAlias, get_args
 import msgspec
 
 from splitbrain.nemesis.plan.fault_base import (
-    Aim,
     Aimed,
     AnyFault,
-    FaultError,
-    name_of,
     require_above_zero,
     require_nodes,
     require_not_negative,
     require_number,
     require_probability,
 )
+from splitbrain.nemesis.plan.fault_base import FaultError as FaultError
+from splitbrain.nemesis.plan.fault_base import name_of as name_of
 from splitbrain.nemesis.target import (
     HEALTHY_DISK,
     ClockRule,
@@ -44,8 +45,6 @@ from splitbrain.nemesis.target import (
     LinkRule,
     Version,
 )
-
-__all__ = ["FAULT_TYPES", "Aim", "Fault", "FaultError", "LinkFault", "encode", "name_of", "wants_leader"]
 
 #: The shapes of a partition. "The group" is `Partition.nodes`.
 Topology = Literal[

@@ -35,7 +35,7 @@ Schedulers
 True
 """
 
-# ruff: noqa: PLC0414 - re-exports; `__all__` would make them a public interface
+# ruff: noqa: PLC0414 - re-exports
 
 from __future__ import annotations
 
@@ -50,9 +50,8 @@ import msgspec
 
 from splitbrain.nemesis.draws import deck, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.plan.composition import Combination, Composition, kinds_in, parse
-from splitbrain.nemesis.plan.events import UNAIMED as UNAIMED
 from splitbrain.nemesis.plan.events import FaultEvent as FaultEvent
-from splitbrain.nemesis.plan.events import Plan as Plan
+from splitbrain.nemesis.plan.events import Plan
 from splitbrain.nemesis.plan.events import allowed_values_hint as allowed_values_hint
 from splitbrain.nemesis.plan.events import check_plan as check_plan
 from splitbrain.nemesis.plan.events import decode as decode
