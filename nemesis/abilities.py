@@ -30,7 +30,8 @@ DAMAGE = tuple(f"damage-{kind}" for kind in get_args(DamageKind))
 MEMBERSHIP = ("membership", "wipe")
 OF_ADAPTERS = ("upgrade", "custom")  # these need an adapter: a class that tells how to run a real system
 CLIENT_LINKS = "client-links"  # faults on the links between nodes and the test's clients
-OF_SERVERS = ("stop", CLIENT_LINKS)  # these need real server processes, so the simulator lacks them
+PORTS = "ports"  # network faults that are limited to ports
+OF_SERVERS = ("stop", CLIENT_LINKS, PORTS)  # these need real server processes, so the simulator lacks them
 ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # the simulator's capabilities
 
 

@@ -39,6 +39,11 @@ def extra_ms(rule: LinkRule, u: float) -> float:
     return rule.jitter_ms * (0.5 + 0.25 * _deviations(rule.distribution, u))
 
 
+def longest_delay_ms(rule: LinkRule) -> float:
+    """Return the longest time for which a rule delays a packet."""
+    return rule.delay_ms + extra_ms(rule, 1.0)
+
+
 def correlated(u: float, last_u: float, correlation: float) -> float:
     """Return the random number `u`, moved towards the previous one in proportion to the correlation."""
     return u + (last_u - u) * correlation

@@ -20,6 +20,8 @@ from types import MappingProxyType
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 Link = tuple[str, str]
+#: The traffic of a link that has this source or destination port; with the port 0, all of it.
+Flow = tuple[str, str, int]
 CLIENTS = "clients"  # in a link: the clients of the test
 Distribution = Literal["uniform", "normal", "pareto", "paretonormal"]
 
@@ -62,15 +64,62 @@ class LinkRule:
     reset: float = 0.0
     resume_ms: float = 0.0
 
+    @property
+    def random_effect(self) -> str:
+        """For the rule of one fault, the `Meter.effect` that proves it."""
+        return next((name for name in ("loss", "reset", "duplicate") if getattr(self, name)), "")
+
 
 @dataclass(frozen=True, slots=True)
 class Ruleset:
-    """The desired state of the whole network. A link that is not listed is healthy."""
+    """The desired state of the whole network. A link that is not listed is healthy.
+
+    Attributes:
+        links: the faults of whole links.
+        ports: further faults, for only the packets from or to one port.
+    """
 
     links: Mapping[Link, LinkRule] = field(default_factory=lambda: MappingProxyType({}))
+    ports: Mapping[Flow, LinkRule] = field(default_factory=lambda: MappingProxyType({}))
+
+    @property
+    def flows(self) -> Mapping[Flow, LinkRule]:
+        """The rules of both sorts; empty if the network is healthy."""
+        return {(src, dst, 0): rule for (src, dst), rule in self.links.items()} | dict(self.ports)
 
 
 HEALTHY = Ruleset()
+
+
+def deciding_port(rules: Mapping[int, LinkRule], ports: Sequence[int]) -> int:
+    """Return the one of a packet's two ports whose rule applies to it; 0 if neither has a rule.
+
+    If both have one, a blocked port wins, and otherwise the lower one.
+
+    >>> deciding_port({2888: LinkRule(delay_ms=5)}, (40_000, 2888)), deciding_port({}, (40_000, 2888))
+    (2888, 0)
+    """
+    faulty = [port for port in ports if port in rules]
+    return min(faulty, key=lambda port: (not rules[port].blocked, port), default=0)
+
+
+class Meter(NamedTuple):
+    """The name of a counter of packets, or of simulated messages, that were sent while their flow had a fault.
+
+    Attributes:
+        effect: if `loss`, `reset` or `duplicate`, only the packets to which that happened are counted.
+        leak: if set, the counter is for traffic that the fault has missed, and this describes it.
+    """
+
+    src: str
+    dst: str
+    port: int = 0
+    effect: str = ""
+    leak: str = ""
+
+    def with_link(self) -> set[Meter]:
+        """Return the counters to which a packet of this one adds: that of a port is also part of its link's."""
+        return {self, self._replace(port=0)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -457,8 +506,11 @@ class CustomTarget(Protocol):
 class ProbeTarget(Protocol):
     """A cluster on which the effect of faults can be measured, independently of the system under test."""
 
-    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
-        """Send `count` probes from the machine of one node to that of another, and wait for the answers."""
+    async def probe_link(self, src: str, dst: str, count: int = 1, port: int = 0) -> LinkProbe:
+        """Send `count` probes from the machine of one node to that of another, and wait for the answers.
+
+        Without a `port`, they go to one that the system does not use.
+        """
 
     async def probe_process(self, node: str) -> ProcessState:
         """Return the state of the node's process, according to the operating system."""
@@ -469,8 +521,8 @@ class ProbeTarget(Protocol):
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
         """Return how often each fault of a node has taken effect, keyed by the field of `DiskRule` or by `slow`."""
 
-    async def probe_met(self) -> Mapping[Link, int]:
-        """Return, for each link, how many packets or messages have *met* a fault: were sent while the link had one.
+    async def probe_met(self) -> Mapping[Meter, int]:
+        """Return how many packets or messages have *met* a fault: were sent while their flow had one.
 
         The counts are cumulative, and exclude probes. Traffic since the last `set_network` may not be included yet.
         """

@@ -28,7 +28,7 @@ from tests.support.command import InlineExecutor, run_command, user_code_unloade
 ALLOWED_SKIPS = {
     r"new in Python 3|this Python does not have it|import '_interpreters'": ".ci/newest-python runs these tests",
     r"this kernel has netem": "the test is about kernels without netem",
-    r"(netem|duplicate): ": "a kernel without netem runs these tests in a guest (test_nemesis_uml.py)",
+    r"netem: ": "a kernel without netem runs these tests in a guest (test_nemesis_uml.py)",
     r"no cowsql-demo": "the affected version is in neither Debian 12 nor conda-forge",
     r"no build of (redisraft|toydb|hashicorp|nuraft|openldap)": "these versions have no package",
     r"no server of an example": "the servers of examples/protocols take a gigabyte, and no built-in adapter needs them",

@@ -40,7 +40,7 @@ _REAL: dict[str, str] = (
     | dict.fromkeys(abilities.DAMAGE, "files")
     | dict.fromkeys(BY_LIBRARY_AND_FILES, "library and files")
     | {"upgrade": "signals and files", "custom": "requests"}
-    | {"stop": "signals", abilities.CLIENT_LINKS: "nfqueue"}
+    | {"stop": "signals", abilities.CLIENT_LINKS: "nfqueue", abilities.PORTS: "nfqueue"}
 )
 DOCKER: Mapping[str, str] = _REAL | {abilities.BEFORE_SYNC: "FUSE"}
 SSH: Mapping[str, str] = _REAL
@@ -49,6 +49,7 @@ LOCAL: Mapping[str, str] = DOCKER
 COMPOSE: Mapping[str, str] = dict.fromkeys((*SIGNALS, "stop"), "Docker") | {
     "custom": "requests",
     abilities.CLIENT_LINKS: "nfqueue",
+    abilities.PORTS: "nfqueue",
 }
 # A virtual cluster runs real servers under a tracer, which simulates their network, clocks and disks without shims.
 VIRTUAL: Mapping[str, str] = {

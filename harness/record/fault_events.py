@@ -16,6 +16,8 @@ from splitbrain.nemesis.plan.faults import Fault
 
 #: The faults that end a node's process, by their names.
 KILLS = frozenset({"kill", "stop", "power-loss", "crash", "upgrade", "disk-damage"})
+#: This key marks the second line of an injection that has failed.
+NOT_INJECTED = "not_injected"
 
 
 class FaultJournal:
@@ -32,12 +34,21 @@ class FaultJournal:
     def __init__(self) -> None:
         self.texts: dict[str, FaultText] = {}
         self._active: dict[str, FaultText] = {}
+        self._failed: set[str] = set()
         self._requested: defaultdict[str, deque[Any]] = defaultdict(deque)
 
     def add(self, f: str, value: Any) -> str | None:
         """Process a line. Return the text for a timeline if the line completes an injection or a heal."""
         if (fault_id := event_id(value)) is None:
             self._requested[f].append(value)
+            return None
+        if is_not_injected(value):
+            self._describe(f, value)  # uses up its request
+            self._failed.add(fault_id)
+            self.texts[fault_id] = FaultText(f"not injected: {value['description']}", "")
+            return f"could not inject: {value['description']}"
+        if fault_id in self._failed:
+            self._failed.remove(fault_id)
             return None
         if f.startswith("start-"):
             text = self.texts[fault_id] = self._active[fault_id] = self._describe(f, value)
@@ -57,6 +68,11 @@ class FaultJournal:
 def event_id(value: Any) -> str | None:
     """Return the fault's id if a nemesis line with this value completes an injection or a heal; else None."""
     return str(value.get("event")) if isinstance(value, Mapping) and "description" in value else None
+
+
+def is_not_injected(value: Any) -> bool:
+    """Whether a nemesis line with this value records an injection that has failed."""
+    return isinstance(value, Mapping) and NOT_INJECTED in value
 
 
 def fault_events(ops: Iterable[Op]) -> Iterator[Event]:

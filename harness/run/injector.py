@@ -30,6 +30,7 @@ from typing import Any, Literal, Protocol, TypeVar
 import msgspec
 
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.record.fault_events import NOT_INJECTED
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.episodes import Episodes
@@ -411,10 +412,13 @@ class Injector:
         record.description = injected.description
         self._note_errors(injected.errors)
         if not injected.errors:
+            is_transfer = bool(injected.impact and injected.impact.transfer_to)
             record.started_ns = self._cluster.now_ns()
             record.text = self._with_roles(describe(event.fault, injected.details).injection)
             if injected.impact is not None:
-                self._pending_proofs[event.id] = self._prover.begin(injected.impact)
+                # After a refused transfer, the node may lead anyway, but not because of this fault.
+                if not (is_transfer and "refused" in injected.details):
+                    self._pending_proofs[event.id] = self._prover.begin(injected.impact)
                 record.impact = injected.impact
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
                 self._note_kills(injected.impact.killed)
@@ -422,10 +426,12 @@ class Injector:
                 record.cut_off = tuple(node for node in nodes if _is_cut_off(node, injected.impact, nodes))
                 # `hit_leader` means that a failover must follow. A fault at a site may be too short for one.
                 record.hit_leader = hit is None and self._leader in record.cut_off
-            record.evidence = _evidence_in(
-                injected.details, is_transfer=bool(injected.impact and injected.impact.transfer_to)
-            )
+            record.evidence = _evidence_in(injected.details, is_transfer=is_transfer)
         value = {"event": event.id, "description": injected.description, **injected.details}
+        # A write of the network that failed for another fault is repeated here, and says nothing about this one.
+        has_links = injected.impact is not None and bool(injected.impact.rules.flows)
+        if any(has_links or error.verb != "set_network" for error in injected.errors):
+            value[NOT_INJECTED] = True
         self._recorder.record("nemesis", "info", f, value=value)
 
     async def _heal(self, record: FaultRecord) -> None:

@@ -10,7 +10,7 @@ An `Impact` lists what a fault does: the links it breaks, the nodes it kills or 
 from __future__ import annotations
 
 from splitbrain.harness.sim.world import World
-from splitbrain.nemesis.live.proof import Evidence, PendingProof, merge
+from splitbrain.nemesis.live.proof import Evidence, PendingProof, merge, meters_of
 from splitbrain.nemesis.plan.impacts import Impact
 
 NO_EFFECT = Evidence("unproved", ("it met no message, disk call or process",))
@@ -52,9 +52,9 @@ class CountingProver:
     def _counts(self, impact: Impact) -> dict[str, int]:
         """Count the messages, disk calls, callbacks and processes that faults have affected at this fault's targets."""
         hosts = self._world.hosts
-        affected_by_link = self._world.network.met  # the messages that were sent while the link had a fault
+        met = self._world.network.met
         return {
-            "messages": sum(affected_by_link.get(link, 0) for link in impact.rules.links),
+            "messages": sum(met.get(meter, 0) for meter in meters_of(impact.rules)),
             # `troubles` counts the calls that a disk fault affected, and `waited` the callbacks that slowness delayed.
             "disk calls": sum(hosts[node].files.troubles.total() for node in impact.disks),
             "callbacks": sum(hosts[node].waited for node in impact.slowed),

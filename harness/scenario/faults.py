@@ -23,7 +23,7 @@ from splitbrain.harness.scenario.context import Test
 from splitbrain.harness.scenario.effects import CountingProver
 from splitbrain.harness.sim.world import World
 from splitbrain.nemesis.plan.composition import kinds_in, parse
-from splitbrain.nemesis.plan.faults import FaultError
+from splitbrain.nemesis.plan.faults import FaultError, ports_of
 from splitbrain.nemesis.plan.kinds import WITHOUT_SCRIPTS, FaultKind, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, draw
 
@@ -143,6 +143,11 @@ class ScenarioFaults:
 
     async def _inject(self) -> None:
         self.events = self._choose()
+        for event in self.events:
+            if ports_of(event.fault):
+                raise ConfigError(
+                    f"fault {event.id!r} is limited to ports, which needs real servers; remove the ports"
+                )
         if self.events:  # otherwise skip healing, which would restart nodes that exited on their own
             self.injector = Injector(self._world, self, self.events, prover=CountingProver(self._world))
             await self.injector.perform(self._sleep_until)

@@ -117,7 +117,7 @@ class Disruptions:
         if fault.impact.transfer_to is not None:  # it is itself the request for a transfer
             return False
         if isinstance(fault.event.fault, Latency):
-            delays_ms = [rule.delay_ms + rule.jitter_ms for rule in fault.impact.rules.links.values()]
+            delays_ms = [rule.delay_ms + rule.jitter_ms for rule in fault.impact.rules.flows.values()]
             return max(delays_ms, default=0.0) > 1000 * DELAY_SHARE_MAX * self._failover_s
         return True
 

@@ -40,6 +40,7 @@ from typing import NamedTuple
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.member_requests import JOINED, REQUEST
 from splitbrain.harness.verdict.effect import NEVER_NS
+from splitbrain.nemesis.jitter import longest_delay_ms
 from splitbrain.nemesis.plan.faults import Hold, Membership
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.target import CLIENTS, Link, LinkRule
@@ -211,12 +212,22 @@ def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterato
 def _injected_faults(record: RunRecord) -> list[_InjectedFault]:
     """Return the faults of a run, without those that were planned but never injected."""
     faults = []
+    delays = [
+        (extent_of(fault), delay_ms)
+        for fault in record.faults
+        if fault.impact is not None and (delay_ms := _longest_delay_ms(fault.impact))
+    ]
     for fault in record.faults:
         if fault.impact is None:
             continue
         extent = extent_of(fault)
         # A slow sync that begins just before the heal still takes its whole delay.
         overtime_ms = max((rule.sync_delay_ms for rule in fault.impact.disks.values()), default=0.0)
+        # So does a packet, and the delays of all faults that overlap this one add up.
+        if _longest_delay_ms(fault.impact):
+            for other, delay_ms in delays:
+                if other.start_ns <= extent.stop_ns and extent.start_ns <= other.stop_ns:
+                    overtime_ms += delay_ms
         faults.append(
             _InjectedFault(
                 start_ns=extent.start_ns,
@@ -227,6 +238,10 @@ def _injected_faults(record: RunRecord) -> list[_InjectedFault]:
             )
         )
     return faults
+
+
+def _longest_delay_ms(impact: Impact) -> float:
+    return max(map(longest_delay_ms, impact.rules.flows.values()), default=0.0)
 
 
 def _slices(
@@ -286,6 +301,9 @@ def _healthy_nodes(impacts: Sequence[Impact], running: set[str], delay_ms: float
         running = running.difference(impact.killed, impact.paused)
         for link, rule in impact.rules.links.items():
             rules_by_link.setdefault(link, []).append(rule)
+        for (src, dst, _), rule in impact.rules.ports.items():
+            # A link with a blocked port is neither healthy nor cut: it loses some of its packets.
+            rules_by_link.setdefault((src, dst), []).append(LinkRule(loss=1.0) if rule.blocked else rule)
     if not rules_by_link:
         return frozenset(running)
 

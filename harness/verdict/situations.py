@@ -232,7 +232,7 @@ class _Run:
 
     def _of_long_partition(self, fault: FaultRecord) -> Iterator[Situation]:
         """Look for requests on both sides, once the partition has become long. A timeout may name no node."""
-        if not isinstance(partition := fault.event.fault, Partition):
+        if not isinstance(partition := fault.event.fault, Partition) or partition.ports:
             return
         start_ns, stop_ns = _period(fault)
         side = {*(fault.cut_off or partition.nodes)}

@@ -1,10 +1,11 @@
 """Detects which network faults a machine supports, and chooses the Linux mechanism (a `Means`) for each.
 
     fault                                              first choice         fallback
-    blocked                                            tc: htb, blackhole   iptables DROP (nfqueue)
+    blocked                                            tc: htb, blackhole   iptables (nfqueue)
     rate                                               tc: htb
-    delay, jitter, loss, duplicate, reorder, corrupt   tc: netem            nfqueue
-    reset, correlated delays                           nfqueue
+    delay, jitter, loss, reorder, corrupt              tc: netem            nfqueue
+    reset, duplicate, correlated or very long delays   nfqueue
+    any fault of single ports                          nfqueue
 
 A shell script on the node tries each mechanism on a temporary interface, and cleans up after itself. The resulting
 `Backend` is stored with the run. A fault without a mechanism is rejected before the run, with the kernel's error, since
@@ -12,30 +13,29 @@ a fault that silently does nothing would be worse than none.
 
 Two names are alike. The class `Abilities` says which kernel features work. The module `nemesis.abilities` names the
 *capabilities* that faults need from a cluster, such as `kill` or `delay_ms`.
-
-Our tree of tc qdiscs has one netem for each peer. Newer kernels reject a netem that duplicates packets if the same tree
-has another netem. On those kernels, nfqueue (`nemesis.linux.nfqueue`) does the duplication, and then also all other
-shaping of that link.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Literal
 
 import msgspec
 
 from splitbrain.nemesis import abilities
+from splitbrain.nemesis.linux import tc
 from splitbrain.nemesis.linux.remedies import remedy
-from splitbrain.nemesis.plan.faults import Fault, FaultError, name_of
+from splitbrain.nemesis.plan.faults import Fault, FaultError, Latency, name_of
 from splitbrain.nemesis.plan.impacts import resolve
-from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
+from splitbrain.nemesis.target import CLIENTS
 
 Means = Literal["tc", "netem", "nfqueue", "iptables"]
 NETWORK_FIELDS = abilities.NETWORK
-#: The features that the probe script tries. "duplicate" is two duplicating netems, and "daemon" our nfqueue program.
-PROBES = ("htb", "u32", "blackhole", "netem", "duplicate", "iptables", "nfqueue", "daemon")
+#: The features that the probe script tries. "daemon" is our nfqueue program.
+PROBES = ("htb", "u32", "blackhole", "netem", "iptables", "nfqueue", "daemon")
+#: The capabilities that only the packet queue has.
+_OF_QUEUE = ("reset", "duplicate", "delay_correlation", abilities.CLIENT_LINKS, abilities.PORTS)
 
 _PROBE_SCRIPT = """
 PATH=$PATH:/usr/sbin:/sbin
@@ -57,11 +57,9 @@ quietly tc class add dev sb-probe parent 5b: classid 5b:10 htb rate 1gbit
 try u32 tc filter add dev sb-probe parent 5b: protocol ip prio 1 u32 match ip dst 192.0.2.1/32 flowid 5b:10
 try blackhole tc qdisc replace dev sb-probe parent 5b:10 blackhole
 try netem tc qdisc replace dev sb-probe parent 5b:10 netem delay 1ms
-quietly tc class add dev sb-probe parent 5b: classid 5b:11 htb rate 1gbit
-quietly tc qdisc replace dev sb-probe parent 5b:10 netem delay 0ms duplicate 10%
-try duplicate tc qdisc replace dev sb-probe parent 5b:11 netem delay 0ms duplicate 10%
 try iptables iptables -w -t mangle -N SB-PROBE
-try nfqueue iptables -w -t mangle -A SB-PROBE -j NFQUEUE --queue-num 23295 --queue-bypass
+try nfqueue iptables -w -t mangle -A SB-PROBE -m mac --mac-source 2:0:0:0:0:1 \\
+  -j NFQUEUE --queue-num 23295 --queue-bypass
 try daemon {python} -m splitbrain.nemesis.linux.nfqueue --check
 quietly clean
 exit 0
@@ -92,9 +90,8 @@ class Backend(msgspec.Struct, frozen=True):
         rate: for limiting bandwidth.
         shapes: for traffic shaping: delay, jitter, loss, reordering and corruption.
         reasons: for each of the other fields that is None, the error that rules it out.
-        resets: for breaking connections, and also for correlated delays and the links of clients. (netem's own delay
+        resets: for breaking connections, and for all else that needs the packet queue. (netem's own delay
             correlation has no effect, because it takes the correlated number modulo the size of its table.)
-        duplicates: for duplicating packets.
     """
 
     blocked: Means | None
@@ -102,27 +99,22 @@ class Backend(msgspec.Struct, frozen=True):
     shapes: Means | None
     reasons: Mapping[str, str]
     resets: Means | None = None
-    duplicates: Means | None = None
 
     def means(self, name: str) -> Means | None:
-        """Return the mechanism for a field of `LinkRule`, or for `client-links`."""
-        special_cases = {
-            "blocked": self.blocked,
-            "rate_kbit": self.rate,
-            "reset": self.resets,
-            abilities.CLIENT_LINKS: self.resets,
-            "delay_correlation": self.resets,
-            "duplicate": self.duplicates,
-        }
-        return special_cases.get(name, self.shapes)
+        """Return the mechanism for a network capability."""
+        means: Means | None = getattr(self, _field_for(name))
+        return means
 
     def reason(self, name: str) -> str:
-        """Return why there is no mechanism for a field of `LinkRule`, or for `client-links`."""
-        special_cases = {
-            "blocked": "blocked", "rate_kbit": "rate", "reset": "resets", "delay_correlation": "resets",
-            "duplicate": "duplicates", abilities.CLIENT_LINKS: "resets",
-        }  # fmt: skip
-        return self.reasons.get(special_cases.get(name, "shapes"), "")
+        """Return why there is no mechanism for a network capability."""
+        return self.reasons.get(_field_for(name), "")
+
+
+def _field_for(capability: str) -> str:
+    """Return the field of `Backend` that has the mechanism for a network capability."""
+    if capability in _OF_QUEUE:
+        return "resets"
+    return {"blocked": "blocked", "rate_kbit": "rate"}.get(capability, "shapes")
 
 
 def probe_script(python: str = "python3") -> str:
@@ -163,16 +155,10 @@ def choose(abilities: Abilities) -> Backend:
     elif has_queue:
         shapes = "nfqueue"
     resets: Means | None = "nfqueue" if has_queue else None
-    duplicates = shapes
-    if shapes == "netem" and not abilities.can("duplicate"):
-        duplicates = resets  # the queue, if there is one
     reasons = {
         "blocked": "" if blocked else abilities.why_not("htb", "u32", "blackhole", "iptables", "daemon"),
         "rate": "" if has_tc_tree else abilities.why_not("htb", "u32"),
         "resets": "" if has_queue else abilities.why_not("iptables", "nfqueue", "daemon"),
-        "duplicates": ""
-        if duplicates
-        else abilities.why_not("duplicate", "netem", "iptables", "nfqueue", "daemon"),
         "shapes": "" if shapes else abilities.why_not("netem", "htb", "u32", "iptables", "nfqueue", "daemon"),
     }
     return Backend(
@@ -181,7 +167,6 @@ def choose(abilities: Abilities) -> Backend:
         shapes,
         {k: v for k, v in reasons.items() if v},
         resets,
-        duplicates,
     )
 
 
@@ -193,7 +178,7 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
     ('delay_ms',)
     """
     impact = resolve(fault, nodes)
-    needed = abilities.needed_for_links(impact.rules.links.values())
+    needed = abilities.needed_for_links(impact.rules.flows.values())
     if impact.killed or impact.dies_at_end or impact.wiped:
         needed += ("kill",)
     if impact.paused:
@@ -210,6 +195,7 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
         "custom": impact.custom or impact.evicts_via,  # both need an adapter
         "stop": impact.stopped,
         abilities.CLIENT_LINKS: client_rules,
+        abilities.PORTS: impact.rules.ports,
         # No cluster has this capability, so such a fault is always rejected.
         "client-link-shaping": any(rule.rate_kbit or rule.duplicate for rule in client_rules),
         "membership": impact.removed or impact.transfer_to or impact.evicts_via,
@@ -243,21 +229,19 @@ def check_faults(
 ) -> None:
     """Raise `FaultError` if a fault needs a capability that the cluster lacks.
 
-    The backend alone decides on the network capabilities, including the links of clients. `others` lists the cluster's
-    remaining capabilities, and `reasons` may explain why one is missing.
+    The backend alone decides on the network capabilities, including ports and the links of clients. `others`
+    lists the cluster's remaining capabilities, and `reasons` may explain why one is missing.
     """
-    names = (*NETWORK_FIELDS, abilities.CLIENT_LINKS)
-    supported = [name for name in names if backend.means(name)]
+    faults = list(faults)
+    names = (*NETWORK_FIELDS, abilities.CLIENT_LINKS, abilities.PORTS)
+    supported = [name for name in names if backend.means(name)] + [
+        name for name in others if name not in names
+    ]
     why = {name: backend.reason(name) for name in names} | dict(reasons)
-    check_supported(
-        faults, nodes, (*supported, *(name for name in others if name != abilities.CLIENT_LINKS)), why
-    )
-
-
-def with_only_fields(rules: Ruleset, names_of: Callable[[Link], Iterable[str]]) -> Ruleset:
-    """Keep only the fields that `names_of` returns for each link, and drop the links that become healthy."""
-    reduced = {
-        link: LinkRule(**{name: getattr(rule, name) for name in names_of(link)})
-        for link, rule in rules.links.items()
-    }
-    return Ruleset({link: rule for link, rule in reduced.items() if rule != LinkRule()})
+    check_supported(faults, nodes, supported, why)
+    for fault in faults:
+        if isinstance(fault, Latency) and tc.is_beyond_netem(fault.rule()) and not backend.resets:
+            raise FaultError(
+                f"latency: {fault.delay_ms:g} ms with a jitter of {fault.jitter_ms:g} ms is more than netem can do, "
+                f"and there is no packet queue ({backend.reason('reset')}); give less, or use another cluster"
+            )

@@ -1,50 +1,59 @@
 """Applies a `Ruleset` to real nodes: with `tc` on the sender, and with the packet queue (`nfqueue`) on the receiver.
 
+If n1 is cut off from n2, its packets end like this:
+
+    to n2's address                    dropped by n1's tc
+    to a multicast group               dropped by n2's queue, which knows n1's addresses; n3 still gets it
+    to an address that n2 added later  the same
+    from an address that n1 just added the same on a link that the run made, by n1's MAC address; elsewhere it is a leak
+
 Terms
     A `Reach` is a way to run commands on a node: `nsenter`, `docker exec` or ssh. All else is common to all clusters.
     The *tree* is our hierarchy of tc qdiscs on a node, with one *leaf* for each peer (`nemesis.linux.tc`).
     The *helpers* are two small programs of ours on each node: the `nfqueue` daemon and the `prober`.
-    The *paths* of a node are the addresses, and the ports published on the host, by which other nodes can reach it.
+    The *paths* of a node are the addresses, and the ports published on the host, that the trees of the others know.
     A *probe* is a TCP connection attempt between two nodes, which tests whether a fault has taken effect.
     *Shaping* is delay, jitter, loss and the like. The `Backend` says whether tc's netem or the queue does it.
+    A *leak* is traffic of a faulty link that neither tc nor the queue has handled. The daemon's witness finds it.
 
 Rules
-1. A node's device is looked up by its address after each start, since reconnecting a container may rename it.
+1. The sender's tc does what it can. The receiver's queue does the rest, and drops what is blocked in any case.
 2. All nodes are written concurrently, and unchanged nodes are skipped.
 3. A namespace that ends with its process, such as a stopped container's, loses its rules. The cluster calls `leave`
    when such a node stops, and `refresh` when it has restarted.
 4. `heal` removes exactly what `apply` may have set up, including the leftovers of an earlier process.
 5. Changes are serialized, so a node that starts while a fault is being written gets the latest rules.
 6. The helpers get a heartbeat every few seconds. Without it they remove their rules and exit.
-7. Nodes that the user has deployed, as with Compose, may have several paths. For such nodes, rules cover every device
-   and every path. The receiver then drops blocked traffic as well as the sender. That also stops multicast and
-   broadcast, and the packets that a restarted node sends before it has its own rules.
+7. The daemons are polled. If a node's interfaces have changed, they are read again, and the rules follow them.
+8. A node with a qdisc of its own gets no tree. The queues of its receivers do everything.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain.nemesis.abilities import SHAPING_FIELDS
-from splitbrain.nemesis.linux import backend as backends
-from splitbrain.nemesis.linux import nfqueue, peer_traffic, prober, tc
-from splitbrain.nemesis.linux.backend import Backend, with_only_fields
+from splitbrain.nemesis.linux import chains, interfaces, nfqueue, peer_traffic, prober, tc
+from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.children import finish, start
+from splitbrain.nemesis.linux.interfaces import Interfaces
 from splitbrain.nemesis.linux.probers import Conversation, Probers
-from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Ruleset
+from splitbrain.nemesis.linux.witness import Sample
+from splitbrain.nemesis.plan.rules import HEALTHY_LINK, combine, rule_of
+from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Meter, Ruleset
 
 ANSWER_S_MAX = 30.0
-LINE_BYTES_MAX = 1 << 16
-IDLE_QUEUE = nfqueue.State({})
-#: The port to which probes connect. Nothing listens there, so a probe is one packet each way, unseen by the system.
-PROBE_PORT = 4
+LINE_BYTES_MAX = 1 << 20
+POLL_S = 0.25
+LEAKS_MAX = 100  # so many different ones are recorded
 
 
 class NetworkError(RuntimeError):
@@ -72,49 +81,50 @@ class Reach(Protocol):
         """Start a program that responds to each line with a line."""
 
 
-@dataclass(frozen=True, slots=True)
-class _NodeState:
-    """The network state of one node.
-
-    Attributes:
-        rules: the rules that tc implements; None if tc has never been used on the node.
-        state: the state of its packet queue, which is idle if it has no `peers`.
-        counts_by_tc: whether tc has a faulty link, whose packet counters must be read.
-    """
-
-    rules: Ruleset | None
-    state: nfqueue.State
-    counts_by_tc: bool = False
-
-
 @dataclass(slots=True)
 class _Node:
     """All that is known about one node.
 
     Attributes:
         paths: the addresses and published ports that lead to it.
-        devices: None until they have been looked up.
-        written: None while its state is unknown.
-        chain_version: how often its chain was rewritten, which resets its counters.
-        has_tree: whether our tc tree is installed.
+        interfaces: as they were last read; None before that.
+        needs_reading: whether they may have changed since.
+        devices: those that get the tree; empty until its paths have been found.
+        own_qdisc: the name of a qdisc that it has had on one of them. After a restart, it will set that up again.
+        tc_rules: the rules in its tree; None if they are unknown.
+        state, chain_texts: what its daemon was last given.
+        failure: an error of its daemon, which the next change will raise.
         is_gone: whether its namespace has ended.
     """
 
     address: str
     paths: list[str | int]
-    devices: list[str] | None = None
-    written: _NodeState | None = None
-    daemon: Conversation | None = None
-    chain_version: int = 0
+    interfaces: Interfaces | None = None
+    needs_reading: bool = True
+    devices: list[str] = field(default_factory=list)
+    own_qdisc: str = ""
     has_tree: bool = False
+    tc_rules: Ruleset | None = HEALTHY
+    daemon: Conversation | None = None
+    state: nfqueue.State | None = None
+    chain_texts: Mapping[str, str] | None = None
+    failure: NetworkError | None = None
     is_gone: bool = False
 
 
 class Network:
     """The network between real nodes, on which faults are set with the mechanisms of a `Backend`.
 
-    `published_ports` is given only for nodes that the user has deployed, and turns on rule 7. It returns the ports of
-    the host that lead to a node. `client_port` is the port on which nodes serve clients, for faults on those links.
+    Args:
+        published_ports: only for nodes that the user has deployed, as with Compose: returns the ports of the host that
+            lead to a node. Such nodes may have several networks, so all their devices get the tree.
+        client_port: the port on which nodes serve clients, for faults on those links.
+        has_own_links: whether the run has made the links between the nodes. Only then does a MAC address stand for a
+            node; elsewhere it may be a router's.
+        open_ports: the TCP ports by which the nodes are controlled. No fault touches them.
+
+    Attributes:
+        met: see `ProbeTarget.probe_met`.
     """
 
     def __init__(
@@ -126,35 +136,73 @@ class Network:
         python: str = sys.executable,
         published_ports: Callable[[str], Sequence[int]] | None = None,
         client_port: int = 0,
+        has_own_links: bool = False,
+        open_ports: Sequence[int] = (),
     ) -> None:
+        self.met: Counter[Meter] = Counter()
         self._reach = reach
         self._nodes = {name: _Node(address, [address]) for name, address in addresses.items()}
         self._backend = backend
+        self._has_queue = "nfqueue" in (backend.resets, backend.shapes)
         self._python = python
         self._rules = HEALTHY
         self._published_ports = published_ports
         self._client_port = client_port
+        self._has_own_links = has_own_links
+        self._open_ports = tuple(open_ports)
+        self._senders: dict[str, chains.Sender] = {}
+        self._chain_texts: dict[str, dict[str, str]] = {}  # by node, and then by iptables command
         #: For recent probes: the link, their number of packets, and the time until which they may be in flight.
         self._probes: list[tuple[Link, int, float]] = []
         self._probers = Probers(lambda node: self._start_helper(node, "splitbrain.nemesis.linux.prober"))
-        #: The last reading of each packet counter, by link and name.
-        self._last_readings: dict[tuple[Link, str], int] = {}
+        #: The last reading of each leaf, by its link and device.
+        self._last_readings: dict[tuple[Link, str], tc.Leaf] = {}
         self._lock = asyncio.Lock()
         self._heartbeat_task: asyncio.Task[None] | None = None
+        self._poll_task: asyncio.Task[None] | None = None
 
     @property
     def _paths(self) -> dict[str, list[str | int]]:
         return {name: node.paths for name, node in self._nodes.items()}
 
-    async def open(self) -> None:
-        """Find the devices and start the slow helpers, so that the first fault is on time. Idempotent."""
-        await _gather_all(self._open(node) for node in self._present_nodes())
+    async def open(self, *, expects_faults: bool = False) -> None:
+        """Read the interfaces. If faults will come, start the daemons, so that the first is on time. Idempotent."""
+        async with self._lock:
+            if not expects_faults:
+                await self._read_interfaces()
+                return
+            await self._write_all(self._rules)
+            for node in self._present_nodes():
+                self._require_no_own_qdisc(node)
 
     async def apply(self, rules: Ruleset) -> None:
-        """Replace all network rules with these."""
+        """Replace all network rules with these, and bring `met` up to date."""
         async with self._lock:
+            try:
+                await self._change(rules)
+                # A daemon that has failed since the last change has let the packets of its faults pass.
+                for node in self._nodes.values():
+                    if node.failure is not None:
+                        raise node.failure
+            finally:
+                for node in self._nodes.values():
+                    node.failure = None
+
+    async def _change(self, rules: Ruleset) -> None:
+        started_s, before = time.monotonic(), self._rules
+        if self._has_queue:
             self._rules = rules
-            await self._write_all()
+            await self._write_all(before, reads_leaves=True)
+        else:  # only the senders cut, so the witnesses must not be believed while those are being written
+            try:
+                await self._write_all(before)
+            finally:
+                self._rules = rules
+            await self._write_all(HEALTHY, reads_leaves=True)
+            await self._write_all(HEALTHY)
+        self._probes = [
+            (link, count, until_s) for link, count, until_s in self._probes if until_s > started_s
+        ]
 
     async def leave(self, node: str) -> None:
         """Forget a node whose namespace has ended, and skip it until `refresh`."""
@@ -162,55 +210,24 @@ class Network:
             await self._leave(node)
 
     async def _leave(self, node: str) -> None:
-        self._nodes[node].is_gone = True
-        self._nodes[node].has_tree = False
-        self._nodes[node].devices = None
-        self._nodes[node].written = None
+        known = self._nodes[node]
+        known.is_gone, known.needs_reading, known.devices = True, True, []
+        known.has_tree, known.tc_rules, known.failure = False, HEALTHY, None
         await self._close_daemon(node)
         await self._probers.leave(node)
         if isinstance(self._reach, Staying):
             await self._reach.leave(node)
 
     async def refresh(self, node: str, address: str | None = None) -> None:
-        """Rewrite the rules of a restarted node, and those of the others if its address has changed."""
+        """Rewrite the rules of a restarted node, and those of the others if its addresses have changed."""
         async with self._lock:
             await self._leave(node)
             self._nodes[node].is_gone = False
             self._nodes[node].address = address or self._nodes[node].address
-            old_paths = self._nodes[node].paths
-            await self._devices_of(node)
-            if self._nodes[node].paths != old_paths:  # the filters of the others name the old addresses
-                await _gather_all(
-                    self._remove_tree(other) for other in self._present_nodes() if self._nodes[other].has_tree
-                )
-            await self._write_all()
-
-    async def evidence(self) -> dict[Link, int]:
-        """Return the number of packets on each faulty link, since the last call or the start of its fault.
-
-        The packets of our own probes are subtracted. A probe that may still have been in flight is subtracted again by
-        the next call, so the result errs on the low side, and a probe is never mistaken for the system's traffic.
-        """
-        started_s = time.monotonic()
-        faulty = list(self._rules.links)
-        counts = dict.fromkeys(faulty, 0)
-        concerned = {node for link in faulty for node in link}
-        async with self._lock:
-            results = await asyncio.gather(
-                *(self._read_counters(node) for node in self._present_nodes() if node in concerned)
-            )
-        previous_readings, self._last_readings = self._last_readings, {}
-        for link, counter, count in (reading for result in results for reading in result):
-            self._last_readings[link, counter] = count
-            if link in counts:  # if both tc and the queue count a link, they see the same packets
-                counts[link] = max(counts[link], count - previous_readings.get((link, counter), 0))
-        for link, packets, _ in self._probes:
-            if link in counts:
-                counts[link] = max(0, counts[link] - packets)
-        self._probes = [
-            (link, packets, until_s) for link, packets, until_s in self._probes if until_s > started_s
-        ]
-        return counts
+            if self._rules == HEALTHY:  # the next poll does the rest, so that the node need not wait for it
+                await self._read_interfaces()
+            else:
+                await self._write_all(self._rules)
 
     async def has_peer_traffic(self, node: str, within_s: float) -> bool | None:
         """See `peer_traffic`. Return None too if the node's machine is down, or a table cannot be read."""
@@ -230,53 +247,14 @@ class Network:
             except NetworkError:
                 return {}
 
-    async def _read_counters(self, node: str) -> list[tuple[Link, str, int]]:
-        """Return (link, counter name, packets) for tc's leaves on a node's output and our chain on its input.
-
-        A counter that is reset gets a new name, so that `evidence` does not subtract an older reading from it.
-        """
-        counts: list[tuple[Link, str, int]] = []
-        written = self._nodes[node].written
-        if self._nodes[node].has_tree and (written is None or written.counts_by_tc):
-            rules = written.rules if written and written.rules else HEALTHY
-            counts += await self._read_tc_counters(node, tc.rate_limited_peers(rules, node))
-        if written is not None and written.state.peers:
-            script = "".join(
-                f"{iptables} -w -t mangle -nvxL {nfqueue.CHAIN} 2>/dev/null || true\n"
-                for iptables in nfqueue.iptables_commands(written.state.peers)
-            )
-            by_source = nfqueue.parse_packet_counts(await self._reach.run(node, ["sh"], script))
-            for peer, paths in self._paths.items():
-                if matching := [count for address, count in by_source.items() if address in paths]:
-                    counts.append(((peer, node), f"queue {self._nodes[node].chain_version}", sum(matching)))
-            counts += [
-                (link, f"queue {self._nodes[node].chain_version}", by_source[direction])
-                for direction, link in _client_links(node).items()
-                if direction in by_source
-            ]
-        return counts
-
-    async def _read_tc_counters(
-        self, node: str, limited_peers: frozenset[str]
-    ) -> list[tuple[Link, str, int]]:
-        counts = []
-        for device in await self._devices_of(node):
-            output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
-            leaves = tc.parse_packet_counts(output, node, self._paths, limited_peers)
-            counts += [
-                ((node, peer), f"leaf {device} {leaf.handle}", leaf.packets) for peer, leaf in leaves.items()
-            ]
-        return counts
-
     async def probe(self, src: str, dst: str, port: int, count: int, timeout_ms: float) -> list[float | None]:
         """Connect `count` times from one node to a port of another; return each time in ms, or None for a timeout."""
         if self._nodes[src].is_gone or self._nodes[dst].is_gone:
             raise NetworkError(f"the machine of {src if self._nodes[src].is_gone else dst} is down")
-        is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
+        is_cut = any(rule_of(self._rules, *link, port).blocked for link in ((src, dst), (dst, src)))
         aliases = self._aliases(dst) if is_cut else ()  # a cut must hold on every address
         question = prober.ProbeRequest(self._nodes[dst].address, port, count, timeout_ms, aliases)
-        if port == PROBE_PORT:
-            self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
+        self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
         answer = await self._probers.ask(src, msgspec.json.encode(question).decode())
         try:
             return msgspec.json.decode(answer, type=list[float | None])
@@ -285,7 +263,7 @@ class Network:
             raise NetworkError(f"the prober of {src} answered {answer or 'nothing'!r}") from None
 
     def _note_probes(self, src: str, dst: str, count: int, timeout_ms: float) -> None:
-        """Record the packets of a probe, so that `evidence` can subtract them."""
+        """Record the packets of a probe, so that they can be subtracted from the counters of tc."""
         until_s = time.monotonic() + 2 * timeout_ms / 1000  # an earlier probe may have to end first
         # Follow the probe there and back. Each direction adds its delay, and may at worst double the packets.
         for link in ((src, dst), (dst, src)):
@@ -301,9 +279,9 @@ class Network:
     async def heal(self) -> None:
         """Remove all our rules from every node."""
         async with self._lock:
-            if self._heartbeat_task is not None:
-                self._heartbeat_task.cancel()
-                self._heartbeat_task = None
+            for task in filter(None, (self._heartbeat_task, self._poll_task)):
+                task.cancel()
+            self._heartbeat_task = self._poll_task = None
             self._rules = HEALTHY
             try:
                 await _gather_all(
@@ -313,141 +291,255 @@ class Network:
                 if isinstance(self._reach, Staying):
                     await self._reach.leave_all()
 
-    async def _write_all(self) -> None:
-        if self._published_ports is not None:  # the rules of each node name the paths of all
-            await _gather_all(map(self._devices_of, self._present_nodes()))
-        await _gather_all(self._write(node) for node in self._present_nodes())
-
     def _present_nodes(self) -> list[str]:
         return [node for node in self._nodes if not self._nodes[node].is_gone]
 
-    async def _open(self, node: str) -> None:
-        await self._devices_of(node)
-        if self._uses_daemons and self._nodes[node].written is None:
-            await self._set_queue_state(node, IDLE_QUEUE)
-            self._nodes[node].written = _NodeState(None, IDLE_QUEUE)
+    async def _write_all(self, watched: Ruleset, *, reads_leaves: bool = False) -> None:
+        """Bring all nodes into their desired state. `watched` are the rules under which their witnesses have run."""
+        if self._poll_task is None:
+            self._poll_task = asyncio.create_task(self._poll())
+        await self._read_interfaces()
+        unqueued: list[tuple[str, Sample, Ruleset]] = []
 
-    def _fields_of_queue(self, rule: LinkRule) -> tuple[str, ...]:
-        """Return the fields of a rule that the receiver's queue handles; tc handles the others.
+        async def write(node: str, rules: Ruleset, *, reads_leaves: bool) -> None:
+            async def write_queue() -> None:
+                unqueued.extend((node, sample, rules) for sample in await self._write_queue(node))
+
+            await _gather_all((write_queue(), self._write_tree(node, reads_leaves=reads_leaves)))
+
+        try:
+            await _gather_all(
+                write(node, watched, reads_leaves=reads_leaves) for node in self._present_nodes()
+            )
+            if await self._read_interfaces():
+                # New rules are not complete before this second round, so their witnesses are not believed yet.
+                rules = watched if watched == self._rules else HEALTHY
+                await _gather_all(write(node, rules, reads_leaves=False) for node in self._present_nodes())
+        finally:
+            for node, sample, rules in unqueued:
+                self._judge(node, sample, rules)
+
+    async def _poll(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)
+            async with self._lock:
+                # A node may just have exited. If not, the next change raises the error.
+                if not any(self._nodes[node].failure for node in self._present_nodes()):
+                    with contextlib.suppress(NetworkError):
+                        await self._write_all(self._rules)
+
+    # -- what tc does, and what the queue does
+
+    def _split(self, src: str, rule: LinkRule) -> tuple[LinkRule, LinkRule]:
+        """Return the parts of a link's rule for the sender's tc and for the receiver's queue (rule 1).
 
         Shaping is never split: if netem cannot do one part of it, the queue does all of it.
         """
-        is_beyond_netem = rule.delay_correlation or (rule.duplicate and self._backend.duplicates == "nfqueue")
-        shapes = SHAPING_FIELDS if self._backend.shapes == "nfqueue" or is_beyond_netem else ()
-        blocked = ("blocked",) if self._backend.blocked == "iptables" else ()
-        return (*blocked, *shapes, "reset")
+        if self._nodes[src].own_qdisc:
+            return HEALTHY_LINK, rule
+        if rule.blocked:
+            return (LinkRule(blocked=True) if self._backend.blocked == "tc" else HEALTHY_LINK), rule
+        if self._backend.shapes == "nfqueue" or tc.is_beyond_netem(rule):
+            return LinkRule(rate_kbit=rule.rate_kbit), replace(rule, rate_kbit=0.0)
+        return replace(rule, reset=0.0), LinkRule(reset=rule.reset)
 
-    @property
-    def _uses_daemons(self) -> bool:
-        """Whether ordinary faults need the queue daemons. If only resets do, they are started on first use."""
-        return (
-            self._backend.shapes == "nfqueue"
-            or self._backend.blocked == "iptables"
-            or self._blocks_at_both_ends
-        )
+    def _require_no_own_qdisc(self, node: str) -> None:
+        if self._nodes[node].own_qdisc and not self._has_queue:
+            raise NetworkError(
+                f"{node} has a qdisc of its own ({self._nodes[node].own_qdisc}), so its network faults need the packet "
+                f"queue, which does not work there ({self._backend.reason('reset')}); remove the qdisc, or the faults"
+            )
 
-    @property
-    def _blocks_at_both_ends(self) -> bool:
-        """Whether the receiver drops blocked traffic as well as the sender; see rule 7."""
-        return self._published_ports is not None and self._backend.resets == "nfqueue"
+    # -- the sender's tree
 
-    async def _write(self, node: str) -> None:
-        """Bring the queue and the tc tree of a node into their desired state."""
-        wanted = self._desired_state(node)
-        before = self._nodes[node].written
-        if before == wanted:
+    async def _write_tree(self, node: str, *, reads_leaves: bool) -> None:
+        known = self._nodes[node]
+        if reads_leaves and known.has_tree and known.tc_rules != HEALTHY:
+            await self._count_leaves(node)
+        links = {}
+        for (src, dst), rule in self._rules.links.items():
+            if src == node and dst != CLIENTS:
+                self._require_no_own_qdisc(node)
+                of_tc, of_queue = self._split(src, rule)
+                if not self._has_queue and _acts(of_queue) and not rule.blocked:
+                    raise NetworkError(f"the faults from {src} to {dst} together are more than netem can do")
+                if _acts(of_tc):
+                    links[src, dst] = of_tc
+        wanted, before = Ruleset(links), known.tc_rules
+        if wanted == before:
             return
-        self._nodes[node].written = None  # if a step below fails, the state is unknown
-        # Write the queue first, so that between the two steps a link is too slow rather than open.
-        stays_idle = before is not None and not before.state.peers and not wanted.state.peers
-        if (wanted.state.peers or self._nodes[node].daemon is not None) and not stays_idle:
-            await self._set_queue_state(node, wanted.state)
-        if wanted.rules is not None and (before is None or before.rules != wanted.rules):
-            make_script = tc.change_script if self._nodes[node].has_tree else tc.script
-            for device in await self._devices_of(node):
-                await self._run_script(node, make_script(wanted.rules, node, self._paths, device))
-            self._nodes[node].has_tree = True
-            await self._begin_counting(node, wanted.rules, before.rules if before is not None else None)
-        self._nodes[node].written = wanted
+        known.tc_rules = None  # if a step below fails, the state is unknown
+        try:
+            for device in known.devices:
+                await self._write_device(node, device, before, wanted)
+        except NetworkError:
+            await self._read_interfaces_of(node)
+            if not known.own_qdisc:
+                raise
+            self._require_no_own_qdisc(node)
+            await self._remove_tree(node)
+            known.needs_reading = True  # so that all nodes are written once more, by rule 8
+            return
+        known.has_tree, known.tc_rules = True, wanted
+        # A leaf that gets only a rate stays in place, and has counted packets while it was healthy.
+        if newly_limited := tc.rate_limited_peers(wanted, node) - tc.rate_limited_peers(
+            before or HEALTHY, node
+        ):
+            readings = await self._read_leaves(node, newly_limited)
+            self._last_readings |= {key: leaf for key, leaf in readings.items() if key[0][1] in newly_limited}
 
-    async def _begin_counting(self, node: str, rules: Ruleset, before: Ruleset | None) -> None:
-        """Take a baseline for newly rate-limited leaves, which already counted packets while they were healthy."""
-        limited_before = tc.rate_limited_peers(before, node) if before is not None else frozenset()
-        newly_limited = tc.rate_limited_peers(rules, node) - limited_before
-        if newly_limited:
-            for (src, dst), counter, count in await self._read_tc_counters(node, newly_limited):
-                if dst in newly_limited:
-                    self._last_readings[(src, dst), counter] = count
+    async def _write_device(self, node: str, device: str, before: Ruleset | None, wanted: Ruleset) -> None:
+        if self._nodes[node].has_tree and before is not None:
+            batch = tc.changed_leaves(before, wanted, node, self._paths, device)
+            with contextlib.suppress(NetworkError):  # then the tree has gone, and is set up again below
+                await self._reach.run(node, ["tc", "-batch", "-"], batch)
+                return
+        await self._run_script(node, tc.script(wanted, node, self._paths, device, self._open_ports))
 
-    def _desired_state(self, node: str) -> _NodeState:
-        """Return the desired state of tc and the queue on a node. tc is not set up until a fault needs it."""
-        queue_fields = {link: self._fields_of_queue(rule) for link, rule in self._rules.links.items()}
-        tc_rules = with_only_fields(
-            self._rules,
-            lambda link: [name for name in backends.NETWORK_FIELDS if name not in queue_fields[link]],
-        )
-        state = self._queue_state(node, queue_fields)
-        outgoing = Ruleset(
-            {link: rule for link, rule in tc_rules.links.items() if link[0] == node and CLIENTS not in link}
-        )
-        if not self._nodes[node].has_tree and not outgoing.links:
-            return _NodeState(None, state)
-        return _NodeState(outgoing, state, counts_by_tc=tc.has_faulty_link(outgoing, node))
+    async def _read_leaves(self, node: str, limited_peers: frozenset[str]) -> dict[tuple[Link, str], tc.Leaf]:
+        readings = {}
+        for device in self._nodes[node].devices:
+            output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
+            for peer, leaf in tc.parse_packet_counts(output, node, self._paths, limited_peers).items():
+                readings[(node, peer), device] = leaf
+        return readings
 
-    def _queue_state(self, node: str, fields: Mapping[Link, tuple[str, ...]]) -> nfqueue.State:
-        """Return what the queue of a node does to the packets from each address of its peers."""
-        extra_fields = ("blocked",) if self._blocks_at_both_ends else ()
-        # A peer may have several addresses, so get the rules by peer name first, and expand them below.
-        names = {peer: peer for peer in self._nodes}
-        by_address = {}
-        for peer, rule in nfqueue.state(
-            self._rules, node, names, lambda link: fields[link] + extra_fields
-        ).peers.items():
-            for address in self._nodes[peer].paths:
-                if isinstance(address, str):
-                    # `nemesis.linux.packet` can duplicate and reset only IPv4 packets.
-                    is_ipv6_alias = ":" in address and address != self._nodes[peer].address
-                    by_address[address] = replace(rule, duplicate=0.0, reset=0.0) if is_ipv6_alias else rule
-        # The queue also handles both directions between this node and the clients, whose machine gets no rules.
-        links = self._rules.links
-        if client_rules := {
-            direction: links[link] for direction, link in _client_links(node).items() if link in links
-        }:
-            node_ipv4_addresses = tuple(
-                str(path) for paths in self._paths.values() for path in paths if "." in str(path)
-            )
-            return nfqueue.State(
-                by_address | client_rules,
-                nfqueue.ClientPort(self._nodes[node].address, self._client_port, node_ipv4_addresses),
-            )
-        return nfqueue.State(by_address)
+    async def _count_leaves(self, node: str) -> None:
+        """Add the packets that a node's faulty leaves have seen since their last reading to `met`.
+
+        The packets of our own probes are subtracted. A probe that may still have been in flight is subtracted again by
+        the next call, so the result errs on the low side, and a probe is never mistaken for the system's traffic.
+        """
+        rules = self._nodes[node].tc_rules or HEALTHY
+        counts: Counter[Meter] = Counter()
+        for (link, device), leaf in (
+            await self._read_leaves(node, tc.rate_limited_peers(rules, node))
+        ).items():
+            before = self._last_readings.get((link, device))
+            if before is None or before.handle != leaf.handle or before.packets > leaf.packets:
+                before = tc.Leaf(leaf.handle, 0, 0)
+            self._last_readings[link, device] = leaf
+            counts[Meter(*link)] += leaf.packets - before.packets
+            if rule_of(rules, *link).loss:
+                counts[Meter(*link, effect="loss")] += leaf.drops - before.drops
+        for link, packets, _ in self._probes:
+            counts.subtract({Meter(*link): packets, Meter(*link, effect="loss"): packets})
+        self.met.update(+counts)
 
     async def _remove_tree(self, node: str) -> None:
-        self._nodes[node].written = None
-        await self._run_script(node, "".join(map(tc.heal_script, await self._devices_of(node))))
-        self._nodes[node].has_tree = False
+        known = self._nodes[node]
+        known.tc_rules = None
+        await self._run_script(node, "".join(map(tc.heal_script, known.devices)))
+        known.has_tree, known.tc_rules = False, HEALTHY
+
+    # -- the receiver's queue
+
+    def _queue_links(self, node: str) -> dict[int, Link]:
+        """Return the link whose packets each queue of a node holds."""
+        links = {chains.REQUESTS: (CLIENTS, node), chains.RESPONSES: (node, CLIENTS)}
+        for position, peer in enumerate(self._nodes):
+            if peer != node:
+                links[chains.queue_of(position, chains.DIRECT)] = (peer, node)
+                links[chains.queue_of(position, chains.OTHER)] = (peer, node)
+                if any(isinstance(path, int) for path in self._nodes[peer].paths):
+                    links[chains.queue_of(position, chains.PUBLISHED)] = (node, peer)
+        return links
+
+    def _queue_state(self, node: str) -> nfqueue.State:
+        """Return what the daemon of a node is to do, without its chains."""
+        queues: dict[int, dict[int, LinkRule]] = {}
+        for number, link in self._queue_links(node).items() if self._has_queue else ():
+            rule = self._rules.links.get(link, HEALTHY_LINK)
+            if chains.passes_tc(number) and rule is not HEALTHY_LINK:
+                _, rule = self._split(link[0], rule)
+            if link[0] == node:  # the daemon delivers duplicates only to its own node
+                rule = replace(rule, duplicate=0.0)
+            by_port = {
+                port: combine(rule, extra)
+                for (*ends, port), extra in self._rules.ports.items()
+                if tuple(ends) == link
+            }
+            if _acts(rule):
+                by_port[0] = rule
+            if by_port:
+                queues[number] = by_port
+        is_watching = any(dst == node and src != CLIENTS for src, dst in self._rules.links)
+        return nfqueue.State(queues, {}, self._nodes[node].address, is_watching, self._open_ports)
+
+    async def _write_queue(self, node: str) -> list[Sample]:
+        """Send a node's daemon its state if that has changed, count its packets, and return the unqueued frames."""
+        known = self._nodes[node]
+        try:
+            report = await self._ask_daemon(node)
+        except NetworkError as error:
+            await self._close_daemon(node)
+            known.failure = error
+            raise
+        known.needs_reading |= report.has_changed
+        links = self._queue_links(node) if report.counts else {}
+        for number, port, effect, count in report.counts:
+            if number in links:
+                self.met.update(dict.fromkeys(Meter(*links[number], port, effect).with_link(), count))
+        return report.unqueued
+
+    async def _ask_daemon(self, node: str) -> nfqueue.Report:
+        known = self._nodes[node]
+        if known.daemon is None:
+            known.daemon = await self._start_helper(node, "splitbrain.nemesis.linux.nfqueue", node)
+        state, texts = self._queue_state(node), self._chain_texts.get(node, {})
+        request: nfqueue.State | None = None
+        if texts != known.chain_texts:
+            request = msgspec.structs.replace(state, chains=texts)
+        elif state != known.state:
+            request = state
+        answer = await known.daemon.ask(msgspec.json.encode(request).decode())
+        try:
+            report = msgspec.json.decode(answer, type=nfqueue.Report)
+        except msgspec.DecodeError:
+            raise NetworkError(f"the packet queue of {node} answered {answer or 'nothing'!r}") from None
+        known.state, known.chain_texts = state, texts
+        return report
+
+    def _judge(self, node: str, sample: Sample, rules: Ruleset) -> None:
+        """Record a frame that has reached a node past its queues as a leak, unless its link allowed that."""
+        src, own = self._sender_of(sample), self._nodes[node].interfaces
+        if src is None or not _acts(rule := rule_of(rules, src, node)):
+            return
+        if sample.is_unicast and not _acts(self._split(src, rule)[1]):  # tc has done all
+            return
+        if ":" in sample.source and own is not None and not own.has_ipv6:  # the kernel has discarded it
+            return
+        meter = Meter(src, node, leak=sample.description)
+        if meter not in self.met and sum(bool(other.leak) for other in self.met) >= LEAKS_MAX:
+            meter = Meter(src, node, leak="a packet")
+        self.met[meter] += 1
+
+    def _sender_of(self, sample: Sample) -> str | None:
+        """Return the node that has sent a frame; None if it came from elsewhere."""
+        for node, sender in self._senders.items():
+            if sample.source in sender.paths or sample.source in sender.aliases:
+                return node
+        for node, known in self._nodes.items():
+            if known.interfaces is not None and sample.mac in known.interfaces.macs:
+                is_forwarded = sample.source and sample.source not in known.interfaces.devices
+                return None if is_forwarded and not self._has_own_links else node
+        return None
 
     async def _heal(self, node: str) -> None:
-        self._nodes[node].written = None
+        known = self._nodes[node]
         await self._close_daemon(node)
+        known.failure = None
+        if not known.devices:
+            await self._read_interfaces_of(node)
         # Rate limits need nothing but the tree, so a backend without them cannot have a tree to remove.
-        script = "".join(map(tc.heal_script, await self._devices_of(node))) if self._backend.rate else ""
-        if self._uses_daemons or self._backend.resets:
-            script += nfqueue.heal_script()
+        script = "".join(map(tc.heal_script, known.devices)) if self._backend.rate else ""
+        if self._has_queue:
+            script += chains.heal_script()
+        known.tc_rules = None
         await self._run_script(node, script)
-        self._nodes[node].has_tree = False
+        known.has_tree, known.tc_rules = False, HEALTHY
 
-    async def _set_queue_state(self, node: str, state: nfqueue.State) -> None:
-        """Send a state to the node's queue daemon, which is started if necessary."""
-        if (daemon := self._nodes[node].daemon) is None:
-            daemon = self._nodes[node].daemon = await self._start_helper(
-                node, "splitbrain.nemesis.linux.nfqueue", node
-            )
-        answer = await daemon.ask(msgspec.json.encode(state).decode())
-        self._nodes[node].chain_version += 1
-        if answer != "ok":
-            await self._close_daemon(node)
-            raise NetworkError(f"the packet queue of {node} answered {answer or 'nothing'!r}")
+    # -- helpers and interfaces
 
     async def _start_helper(self, node: str, module: str, *arguments: str) -> Conversation:
         """Start one of our helper programs on a node, and make sure that it gets heartbeats."""
@@ -462,36 +554,75 @@ class Network:
             await asyncio.gather(*(helper.beat() for helper in helpers), return_exceptions=True)
 
     async def _close_daemon(self, node: str) -> None:
-        daemon, self._nodes[node].daemon = self._nodes[node].daemon, None
+        known = self._nodes[node]
+        daemon, known.daemon, known.state, known.chain_texts = known.daemon, None, None, None
         if daemon:
             await daemon.close()
 
-    async def _devices_of(self, node: str) -> list[str]:
-        """Return the devices that get rules; the first call after a node's start also finds its paths."""
-        if (devices := self._nodes[node].devices) is None:
-            address = self._nodes[node].address
-            selector = ["to", address] if self._published_ports is None else []
-            output = await self._reach.run(node, ["ip", "-o", "addr", "show", *selector])
-            # Each row is: index, device, address family, address/prefix, and more.
-            rows = [line.split() for line in output.splitlines() if len(line.split()) > 1]
-            if not rows:
-                raise NetworkError(f"{node} has no device with the address {address}")
-            paths: list[str | int] = [address]
-            if self._published_ports is not None:  # rule 7: all devices but loopback, and all paths
-                rows = [row for row in rows if row[1] != "lo"]
-                paths += [
-                    *sorted({row[3].partition("/")[0] for row in rows} - {address}),
-                    *self._published_ports(node),
-                ]
-            # This node may have taken over the address of a node that is down, so remove its paths from the others.
-            for other, old in self._paths.items():
-                self._nodes[other].paths = (
-                    paths if other == node else [path for path in old if path not in paths]
-                )
-            devices = self._nodes[node].devices = list(
-                dict.fromkeys(row[1].partition("@")[0] for row in rows)
+    async def _read_interfaces(self) -> bool:
+        """Read the interfaces that may have changed, and derive the chains. Return whether there were any."""
+        nodes = [node for node in self._present_nodes() if self._nodes[node].needs_reading]
+        if not nodes:
+            return False
+        old_paths = self._paths
+        try:
+            await _gather_all(map(self._read_interfaces_of, nodes))
+        finally:
+            self._derive_chains()
+            # The filters of a tree name the old paths.
+            await _gather_all(
+                self._remove_tree(name)
+                for name, node in self._nodes.items()
+                if node.has_tree and (self._paths != old_paths or node.own_qdisc)
             )
-        return devices
+        return True
+
+    async def _read_interfaces_of(self, node: str) -> None:
+        """Read a node's interfaces. The first call after its start also finds its devices and its paths."""
+        known = self._nodes[node]
+        output = await self._reach.run(node, ["sh"], interfaces.SCRIPT)
+        try:
+            found = interfaces.parse(output)
+        except ValueError:
+            raise NetworkError(f"the interfaces of {node} cannot be read from {output[:200]!r}") from None
+        if not known.devices:
+            if known.address not in found.devices:
+                raise NetworkError(f"{node} has no device with the address {known.address}")
+            addresses, ports = [known.address], list[int]()
+            if self._published_ports is not None:
+                addresses += sorted(found.devices.keys() - found.floating - {known.address})
+                ports += self._published_ports(node)
+            known.devices = list(dict.fromkeys(found.devices[address] for address in addresses))
+            # This node may have taken over the address of a node that is down, so remove its paths from the others.
+            for other in self._nodes.values():
+                other.paths = [path for path in other.paths if path not in (*addresses, *ports)]
+            known.paths = [*addresses, *ports]
+        known.interfaces, known.needs_reading = found, False
+        for device in known.devices:
+            if device in found.own_qdiscs:
+                known.own_qdisc = f"{found.own_qdiscs[device]} on {device}"
+
+    def _derive_chains(self) -> None:
+        """Decide by what each node's packets are recognized. An address that several nodes have stands for none."""
+        found = {
+            name: node.interfaces
+            for name, node in self._nodes.items()
+            if node.interfaces and not node.is_gone
+        }
+        owners = Counter(address for own in found.values() for address in (*own.devices, *own.macs))
+        paths = {path for node in self._nodes.values() for path in node.paths}
+        self._senders = {name: chains.Sender(node.paths, (), ()) for name, node in self._nodes.items()}
+        for name, own in found.items():
+            macs = [mac for mac in own.macs if owners[mac] == 1 and self._has_own_links]
+            aliases = [address for address in own.devices if owners[address] == 1 and address not in paths]
+            self._senders[name] = chains.Sender(self._nodes[name].paths, macs, aliases)
+        if not self._has_queue:
+            return
+        for name, own in found.items():
+            peers = {at: sender for at, (peer, sender) in enumerate(self._senders.items()) if peer != name}
+            layout = chains.Layout(self._nodes[name].paths, peers, self._client_port, self._open_ports)
+            commands = ("iptables", "ip6tables") if own.has_ipv6 else ("iptables",)
+            self._chain_texts[name] = {command: chains.text(command, layout) for command in commands}
 
     def _aliases(self, node: str) -> tuple[str, ...]:
         """Return the further addresses of a node."""
@@ -501,9 +632,9 @@ class Network:
         await self._reach.run(node, ["sh"], script)
 
 
-def _client_links(node: str) -> dict[str, Link]:
-    """Return the two links between a node and the clients, by their keys in `nfqueue.State.peers`."""
-    return {nfqueue.REQUESTS: (CLIENTS, node), nfqueue.RESPONSES: (node, CLIENTS)}
+def _acts(rule: LinkRule) -> bool:
+    """Whether a rule does anything to a real packet."""
+    return bool(rule.blocked or rule.rate_kbit or rule.reset or rule.duplicate or tc.needs_netem(rule))
 
 
 class CommandReach:

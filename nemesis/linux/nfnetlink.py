@@ -17,10 +17,10 @@ NLM_F_REQUEST, NLM_F_ACK = 1, 4
 # Message types of the queue subsystem (3) and what they carry, from linux/netfilter/nfnetlink_queue.h.
 MSG_PACKET, MSG_VERDICT, MSG_CONFIG = 3 << 8, 3 << 8 | 1, 3 << 8 | 2
 CFG_CMD, CFG_PARAMS, CFG_QUEUE_MAXLEN, CFG_MASK, CFG_FLAGS = 1, 2, 3, 4, 5
-CMD_BIND = 1
-COPY_META, COPY_PACKET = 1, 2
+CMD_BIND, CMD_UNBIND = 1, 2
+COPY_PACKET = 2
 FLAG_GSO = 1 << 2
-ATTR_PACKET_HDR, ATTR_VERDICT_HDR, ATTR_PAYLOAD = 1, 2, 10
+ATTR_PACKET_HDR, ATTR_VERDICT_HDR, ATTR_DEVICE, ATTR_PAYLOAD = 1, 2, 5, 10
 DROP, ACCEPT = 0, 1
 
 HEADER_BYTES = 16
@@ -50,12 +50,12 @@ def packet(buffer: bytearray, start: int) -> tuple[int, int]:
     return queue_number, packet_id
 
 
-def packet_content(buffer: bytearray, start: int, end: int) -> bytes:
-    """Return the packet in a packet message; empty unless the kernel was asked to copy it."""
+def attribute(buffer: bytearray, start: int, end: int, wanted: int) -> bytes:
+    """Return an attribute of a packet message, such as `ATTR_PAYLOAD`; empty if it has none."""
     offset = start + HEADER_BYTES + 4  # the attributes follow the subsystem header
     while offset + _ATTRIBUTE.size <= end:
         length, kind = _ATTRIBUTE.unpack_from(buffer, offset)
-        if kind & _TYPE_MASK == ATTR_PAYLOAD:
+        if kind & _TYPE_MASK == wanted:
             return bytes(buffer[offset + 4 : offset + length])  # without the attribute's header
         offset += max(_ATTRIBUTE.size, (length + 3) & ~3)  # the length, rounded up to a multiple of 4
     return b""
@@ -65,6 +65,12 @@ def error(buffer: bytearray, start: int) -> int:
     """Return the errno of an error message; 0 for an acknowledgement."""
     (code,) = struct.unpack_from("=i", buffer, start + HEADER_BYTES)
     return -int(code)
+
+
+def is_about_configuration(buffer: bytearray, start: int) -> bool:
+    """Whether an error message answers a configuration. A verdict fails too, if its queue was given up meanwhile."""
+    (request_kind,) = struct.unpack_from("=H", buffer, start + HEADER_BYTES + 8)  # in the request's header
+    return bool(request_kind == MSG_CONFIG)
 
 
 def encode_verdict(queue_number: int, packet_id: int, decision: int, replacement: bytes = b"") -> bytes:
@@ -92,19 +98,24 @@ def configuration(queue_number: int, attributes: dict[int, bytes]) -> bytes:
     return _HEADER.pack(HEADER_BYTES + len(body), MSG_CONFIG, NLM_F_REQUEST | NLM_F_ACK, 0, 0) + body
 
 
-def bind(size_max: int) -> list[dict[int, bytes]]:
-    """Return the configurations that bind a queue, limit its length, and accept large (GSO) segments unsplit."""
-    return [
-        {CFG_CMD: struct.pack(">BBH", CMD_BIND, 0, socket.AF_INET)},
-        {CFG_QUEUE_MAXLEN: struct.pack(">I", size_max)},
-        {CFG_MASK: struct.pack(">I", FLAG_GSO), CFG_FLAGS: struct.pack(">I", FLAG_GSO)},
-    ]
+def bind(size_max: int) -> dict[int, bytes]:
+    """Return the configuration that binds a queue, limits its length, and accepts large (GSO) segments unsplit."""
+    return {
+        CFG_CMD: struct.pack(">BBH", CMD_BIND, 0, socket.AF_INET),
+        CFG_QUEUE_MAXLEN: struct.pack(">I", size_max),
+        CFG_MASK: struct.pack(">I", FLAG_GSO),
+        CFG_FLAGS: struct.pack(">I", FLAG_GSO),
+    }
 
 
-def copy_mode(*, needs_payload: bool) -> dict[int, bytes]:
-    """Return the configuration that requests packets with or without their content."""
-    mode, size = (COPY_PACKET, 0xFFFF) if needs_payload else (COPY_META, 0)
-    return {CFG_PARAMS: struct.pack(">IB", size, mode)}
+def unbind() -> dict[int, bytes]:
+    """Return the configuration that gives a queue up. The kernel drops the packets that still await a verdict."""
+    return {CFG_CMD: struct.pack(">BBH", CMD_UNBIND, 0, socket.AF_INET)}
+
+
+def copy_mode(size_bytes: int) -> dict[int, bytes]:
+    """Return the configuration that requests so many bytes of each packet."""
+    return {CFG_PARAMS: struct.pack(">IB", size_bytes, COPY_PACKET)}
 
 
 def _attribute(kind: int, value: bytes) -> bytes:

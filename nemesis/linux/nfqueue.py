@@ -1,27 +1,29 @@
-"""A daemon that delays, drops, duplicates, reorders, corrupts and resets packets in user space, on the receiving node.
+"""A daemon that drops, delays, duplicates, reorders, corrupts and resets packets in user space, on the receiving node.
 
-It serves kernels without netem, and faults that netem lacks. An iptables rule (NFQUEUE) makes the kernel hold each
-packet from a peer, and notify the daemon. The kernel then waits for the daemon's *verdict*, which is netfilter's term
-for the decision to accept or drop that packet. To delay a packet, the daemon keeps the verdict back until it is due.
+It does what the sender's `tc` cannot: faults that the kernel lacks, faults of single ports, and all faults for
+multicast and for addresses that `tc` does not know. The node's iptables chains (`nemesis.linux.chains`) sort the
+packets into numbered queues. While the daemon is bound to a queue, the kernel holds each of its packets and waits for
+a *verdict*, which is netfilter's term for the decision to accept or drop it. To delay a packet, the daemon keeps the
+verdict back until it is due.
 
 Invariants
-    1. Only packets from the addresses of peers or of `ClientPort` reach the queue, and none over loopback.
+    1. It is bound only to the queues that have a fault. The packets of all others stay in the kernel.
     2. The receiver delays packets. On the sender, a queued packet would still count as unsent for its socket, which
        throttles the sender far more than a slow link does.
-    3. A forgotten daemon leaves no node cut off. If it dies, packets pass (`--queue-bypass`). If its input ends or is
-       silent for `SILENCE_S`, it removes its rules and exits. An empty line is a heartbeat.
-    4. All rules are in our own chain in the mangle table, which is replaced atomically. Other chains only get a jump.
+    3. A forgotten daemon leaves no node cut off. If it dies, packets pass. If its input ends or is silent for
+       `SILENCE_S`, it removes its chains and exits. An empty line is a heartbeat.
+    4. Neighbour discovery, MLD and IGMP always pass, as ARP does. Otherwise a one-way fault would cut both ways, and a
+       sender would get errors where a real partition is silent.
     5. When a rule is removed, its waiting packets are released at once, in order.
 
 Protocol
-    Run as `python -m splitbrain.nemesis.linux.nfqueue`. Each line of JSON on standard input is the whole desired state,
+    Run as `python -m splitbrain.nemesis.linux.nfqueue`. Each line of JSON on standard input is a whole `State`,
 
-        {"peers": {"10.91.0.2": {"delay_ms": 50, "jitter_ms": 10}}}
-    and the response on standard output is `ok` or `error: ...`.
+        {"queues": {"23298": {"0": {"delay_ms": 50, "jitter_ms": 10}}}}
+    or `null`, which changes nothing. The response is a `Report` of the time since the previous one, or `error: ...`.
 
-Each peer has its own queue number, so the number alone tells which `LinkRule` applies to a packet. The kernel therefore
-has to copy a packet's content to the daemon only if the rule may duplicate, corrupt or reset it. Verdicts that are due
-together are sent in one system call.
+The kernel copies only the headers of a packet to the daemon, unless a rule may duplicate, corrupt or reset it. Verdicts
+that are due together are sent in one system call.
 
 A duplicate is sent to this node through a raw socket, with a recomputed checksum. The original may have none yet,
 because the sender offloads checksums to hardware, which does not exist between namespaces.
@@ -37,227 +39,133 @@ import os
 import select
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random
 
 import msgspec
 
 from splitbrain.nemesis.jitter import correlated, extra_ms
-from splitbrain.nemesis.linux import nfnetlink
-from splitbrain.nemesis.linux.nfnetlink import encode_verdict, packet_content
-from splitbrain.nemesis.linux.packet import as_reset, with_bit_flipped, with_checksum
-from splitbrain.nemesis.linux.prober import SILENCE_S
-from splitbrain.nemesis.linux.tc import NEIGHBOR_DISCOVERY
-from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
+from splitbrain.nemesis.linux import chains, nfnetlink, packet
+from splitbrain.nemesis.linux.nfnetlink import ACCEPT, DROP, encode_verdict
+from splitbrain.nemesis.linux.prober import PROBE_PORT, SILENCE_S
+from splitbrain.nemesis.linux.witness import Sample, Witness
+from splitbrain.nemesis.target import LinkRule, deciding_port
 
-CHAIN = "SPLITBRAIN"
-#: Two keys that can take the place of a peer's address: the traffic from the test's clients, and the traffic to them.
-REQUESTS, RESPONSES = "requests", "responses"
-FIRST_QUEUE = 0x5B00  # the queue number of the first peer
-#: The fields of `LinkRule` that this daemon implements. If one is set, the link's packets must pass through the queue.
-QUEUED_FIELDS = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset")
 QUEUE_PACKETS_MAX = 100_000
 VERDICTS_PER_CALL_MAX = 200
 PACKETS_PER_ROUND_MAX = 64
 POLL_S_MAX = 0.5
 RECEIVE_BUFFER_BYTES = 8 << 20
 ANSWER_S_MAX = 5.0  # how long to wait for the kernel to acknowledge a configuration message
+BACKLOG_S_MAX = 2.0  # a link with a rate drops the packets that would wait longer
+SOURCES_MAX = 10_000
 NICENESS = -15
 # After a batch of packets, sleep this long to collect more: waking up for each packet costs three times as much.
 COALESCE_S = 0.0002
 # From the kernel's headers; the socket module does not have them.
 NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
+ADDRESS_EVENTS = (
+    0x1 | 0x10 | 0x100
+)  # the rtnetlink groups for changes of links, and of IPv4 and IPv6 addresses
 
 
 class QueueError(RuntimeError):
     """The kernel or iptables rejected a request. The message has the error and, if known, a remedy."""
 
 
-class ClientPort(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Identifies the traffic of clients: TCP on this node's `address` and `port`, unless the other end is in `nodes`.
+class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The desired state of one node.
 
-    Clients may run on the user's own machine, which gets no rules. So the node handles both directions.
+    Attributes:
+        queues: for each queue that has a fault, its rules by port. That of port 0 is for all other packets.
+        chains: the text of the chains, by iptables command; empty to keep them.
+        address: an IPv4 address of the node.
+        is_watching: whether the witness samples the arriving frames.
+        open_ports: see `chains.Layout`.
     """
 
-    address: str
-    port: int
-    nodes: tuple[str, ...]
-
-    def matches(self) -> dict[str, str]:
-        """Return the iptables options that match the clients' traffic, for `REQUESTS` and for `RESPONSES`."""
-        return {
-            REQUESTS: f"-d {self.address} -p tcp --dport {self.port}",
-            RESPONSES: f"-s {self.address} -p tcp --sport {self.port}",
-        }
-
-    def exemptions(self) -> list[str]:
-        """Return the iptables options that match traffic between nodes, which may use the same port as the clients."""
-        others = (f"{end} {node}" for node in self.nodes if node != self.address for end in ("-s", "-d"))
-        return [f"-s {self.address} -d {self.address}", *others]
+    queues: dict[int, dict[int, LinkRule]] = {}
+    chains: dict[str, str] = {}
+    address: str = "127.0.0.1"
+    is_watching: bool = False
+    open_ports: tuple[int, ...] = ()
 
 
-class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The desired state of one node: the rule for the packets from each peer address."""
+class Report(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What has happened on a node since the previous report.
 
-    peers: dict[str, LinkRule]
-    client_port: ClientPort | None = None  # needed if `peers` has `REQUESTS` or `RESPONSES`
-
-
-def state(
-    rules: Ruleset, node: str, peers: Mapping[str, str], fields_of: Callable[[Link], Collection[str]]
-) -> State:
-    """Return the daemon's state for one node: the rules of its incoming links, reduced to what the daemon handles.
-
-    Args:
-        rules: the rules of the whole network.
-        node: the receiving node.
-        peers: the address of each node.
-        fields_of: returns the fields of a link's rule that are the daemon's job rather than that of `tc`.
-
-    >>> peers = {"n1": "10.0.0.1", "n2": "10.0.0.2"}
-    >>> state(Ruleset({("n1", "n2"): LinkRule(loss=0.5)}), "n2", peers, lambda link: ["loss"]).peers
-    {'10.0.0.1': LinkRule(blocked=False, ..., loss=0.5, ...)}
+    Attributes:
+        counts: the queue, the port, the effect (see `Meter`) and the number of the packets, without probes.
+        unqueued: frames that arrived from a source of which no queue has seen a packet.
+        has_changed: whether the node's interfaces may have changed.
     """
-    rule_by_address: dict[str, LinkRule] = {}
-    for (src, dst), rule in rules.links.items():
-        if dst == node and src != CLIENTS:
-            fields = fields_of((src, dst))
-            candidates = ("blocked",) if rule.blocked else fields  # on a blocked link, no other field matters
-            local_rule = LinkRule(**{name: getattr(rule, name) for name in candidates if name in fields})
-            if local_rule.blocked or any(getattr(local_rule, name) for name in QUEUED_FIELDS):
-                rule_by_address[peers[src]] = local_rule
-    return State(rule_by_address)
 
-
-def chain(queue_by_address: Mapping[str, int | None], client_port: ClientPort | None = None) -> str:
-    """Return our iptables chain, as input for `iptables-restore --noflush`.
-
-    `queue_by_address` has the queue number for the packets from each address. It has None for a blocked address, whose
-    packets iptables drops without the daemon.
-
-    >>> print(chain({"10.0.0.1": 23296, "10.0.0.2": None}), end="")
-    *mangle
-    :SPLITBRAIN - [0:0]
-    -A SPLITBRAIN ! -i lo -s 10.0.0.1 -j NFQUEUE --queue-num 23296 --queue-bypass
-    -A SPLITBRAIN ! -i lo -s 10.0.0.2 -j DROP
-    COMMIT
-    """
-    # IPv6 neighbour discovery always passes, as ARP does. Otherwise a one-way fault would cut both directions.
-    exempt = NEIGHBOR_DISCOVERY if "ip6tables" in iptables_commands(queue_by_address) else ()
-    lines = [f"-A {CHAIN} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in exempt]
-    actions = {
-        peer: "DROP" if number is None else f"NFQUEUE --queue-num {number} --queue-bypass"
-        for peer, number in queue_by_address.items()
-    }
-    # First the rules for peers. Then those for clients, which traffic between nodes must skip.
-    client_matches = client_port.matches() if client_port else {}
-    lines += [
-        f"-A {CHAIN} ! -i lo -s {peer} -j {action}"
-        for peer, action in actions.items()
-        if peer not in client_matches
-    ]
-    if client_port and actions.keys() & client_matches.keys():
-        lines += [f"-A {CHAIN} {match} -j RETURN" for match in client_port.exemptions()]
-        lines += [
-            f"-A {CHAIN} {match} -j {actions[direction]}"
-            for direction, match in client_matches.items()
-            if direction in actions
-        ]
-    return "\n".join(("*mangle", f":{CHAIN} - [0:0]", *lines, "COMMIT", ""))
-
-
-def heal_script() -> str:
-    """Return a shell script that removes our chain, if it exists."""
-    return "".join(
-        f"if {iptables} -w -t mangle -S {CHAIN} >/dev/null 2>&1; then\n"
-        f"  while {iptables} -w -t mangle -D PREROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
-        f"  while {iptables} -w -t mangle -D POSTROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
-        f"  {iptables} -w -t mangle -F {CHAIN} && {iptables} -w -t mangle -X {CHAIN}\n"
-        "fi\n"
-        for iptables in ("iptables", "ip6tables")
-    )
-
-
-def iptables_commands(addresses: Iterable[str]) -> tuple[str, ...]:
-    """Return the iptables commands that these addresses need. Most clusters have no IPv6.
-
-    >>> iptables_commands(["10.0.0.1"]), iptables_commands(["10.0.0.1", "fe80::1"])
-    (('iptables',), ('iptables', 'ip6tables'))
-    """
-    needed = {"ip6tables" if ":" in address else "iptables" for address in addresses}
-    return tuple(iptables for iptables in ("iptables", "ip6tables") if iptables in needed)
-
-
-def needs_payload(rule: LinkRule) -> bool:
-    """Whether the kernel must copy the packets of a queue to us."""
-    return bool(rule.duplicate or rule.corrupt or rule.reset)
-
-
-def parse_packet_counts(output: str) -> dict[str, int]:
-    r"""Parse the output of `iptables -nvxL SPLITBRAIN` into the number of packets from each address.
-
-    >>> parse_packet_counts("pkts bytes target prot opt in out source dest\n 7 99 DROP 0 -- !lo * 10.0.0.1 0.0.0.0/0\n")
-    {'10.0.0.1': 7}
-    """
-    counts: dict[str, int] = {}
-    for line in output.splitlines():
-        columns = line.split()
-        # The source is the first address of a row; ip6tables has one column fewer before it.
-        addresses = [word for word in columns if ":" in word or word.count(".") == 3]
-        if addresses and columns[0].isdigit() and "RETURN" not in columns:
-            # The rules for clients match a destination port ("dpt:") or a source port ("spt:").
-            source = REQUESTS if "dpt:" in line else RESPONSES if "spt:" in line else addresses[0]
-            counts[source] = int(columns[0])
-    return counts
+    counts: list[tuple[int, int, str, int]] = []
+    unqueued: list[Sample] = []
+    has_changed: bool = False
 
 
 @dataclass(slots=True)
-class _PreviousPacket:
-    """The outcome of a queue's previous packet, which correlated delays and losses depend on."""
+class _Flow:
+    """The packets of one queue and port: their rule, and what the previous packet has left behind."""
 
-    jitter_draw: float  # the random number in [0, 1) that determined its jitter
-    was_lost: bool
+    rule: LinkRule
+    jitter_draw: float = 0.5  # the random number in [0, 1) that determined its jitter
+    was_lost: bool = False
+    busy_until_s: float = 0.0  # with a rate, when it has arrived completely
 
 
 class Queue:
-    """The waiting packets of all queue numbers, and the netlink socket from which they come."""
+    """The waiting packets of all queue numbers, and the netlink socket from which they come.
 
-    def __init__(self, random: Random) -> None:
+    Attributes:
+        counts: the packets by queue, port and effect.
+        sources: the addresses from which they came.
+        address: an IPv4 address of this node.
+    """
+
+    def __init__(self, random: Random, netlink: socket.socket) -> None:
+        self.socket = netlink
+        self.counts: Counter[tuple[int, int, str]] = Counter()
+        self.sources: set[bytes] = set()
+        self.address = "127.0.0.1"
         self._random = random
-        self._rules: dict[int, LinkRule] = {}
-        self._previous: dict[int, _PreviousPacket] = {}
-        self._bound: set[int] = set()  # the queue numbers that our socket is subscribed to
-        #: A heap of (due time, sequence number, queue number, encoded verdict, duplicate packet). An entry is either a
-        #: verdict or a duplicate; the other field is empty. A due time of 0.0 means at once.
-        self._waiting: list[tuple[float, int, int, bytes, bytes]] = []
+        self._rules: Mapping[int, Mapping[int, LinkRule]] = {}
+        self._flows: dict[tuple[int, int], _Flow] = {}  # by queue and port
+        self._bound: dict[int, int] = {}  # for each queue that we are bound to, how many bytes it copies
+        #: A heap of (due time, sequence number, queue number, content, device). The content is an encoded verdict, or,
+        #: if there is the index of a device, a duplicate that arrives there. A due time of 0.0 means at once.
+        self._waiting: list[tuple[float, int, int, bytes, int | None]] = []
         self._sequence = 0
-        self._raw_socket: socket.socket | None = None  # sends duplicates
+        self._raw_sockets: dict[int, socket.socket] = {}  # by address family; they send duplicates
         self._buffer = bytearray(1 << 17)
-        self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
-        self.socket.bind((0, 0))
-        try:
-            self.socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
-        except PermissionError:  # in a user namespace only up to net.core.rmem_max
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-        self.socket.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)
 
-    def set_rules(self, rules: Mapping[int, LinkRule]) -> None:
-        """Set the rule of each queue number. Waiting packets of queues without a rule become due at once."""
-        for number, rule in rules.items():
-            self._bind(number, needs_payload=needs_payload(rule))
-            self._previous.setdefault(number, _PreviousPacket(jitter_draw=0.5, was_lost=False))
-            if rule.duplicate and self._raw_socket is None:
-                self._raw_socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
-        self._rules = dict(rules)
+    def set_rules(self, rules: Mapping[int, Mapping[int, LinkRule]]) -> None:
+        """Set the rules of each queue, by port. The waiting packets of all other queues are released at once."""
+        self._rules = rules
+        self._flows = {
+            (number, port): _Flow(rule) for number, by_port in rules.items() for port, rule in by_port.items()
+        }
+        for number, by_port in rules.items():
+            needs_payload = any(rule.duplicate or rule.corrupt or rule.reset for rule in by_port.values())
+            self._bind(number, 0xFFFF if needs_payload else packet.HEADERS_BYTES)
         self._waiting = [
-            (due_s if number in rules else 0.0, sequence, number, verdict, duplicate)
-            for due_s, sequence, number, verdict, duplicate in self._waiting
+            (due_s if number in rules else 0.0, sequence, number, content, device)
+            for due_s, sequence, number, content, device in self._waiting
         ]
         heapq.heapify(self._waiting)
+        for number in self._bound.keys() - rules.keys():
+            self.receive()
+            self.release(time.monotonic())
+            self._configure(number, nfnetlink.unbind())
+            del self._bound[number]
 
     def wait_s(self) -> float:
         """Return the time until the next packet is due, at most `POLL_S_MAX`."""
@@ -265,10 +173,10 @@ class Queue:
             return POLL_S_MAX
         return min(POLL_S_MAX, max(0.0, self._waiting[0][0] - time.monotonic()))
 
-    def receive(self) -> bool:
+    def receive(self, count_max: int = PACKETS_PER_ROUND_MAX) -> bool:
         """Read one batch of packets from the kernel, and return whether there were any."""
         buffer, receive_into = self._buffer, self.socket.recv_into
-        for received_count in range(PACKETS_PER_ROUND_MAX):
+        for received_count in range(count_max):
             try:
                 size = receive_into(buffer, 0, socket.MSG_DONTWAIT)
             except BlockingIOError:
@@ -283,83 +191,129 @@ class Queue:
         waiting = self._waiting
         verdicts: list[bytes] = []
         while waiting and waiting[0][0] <= now_s:
-            _, _, _, verdict, duplicate = heapq.heappop(waiting)
-            if duplicate:  # keep the order: first send the verdicts that were due before this duplicate
+            _, _, _, content, device = heapq.heappop(waiting)
+            if device is None:
+                verdicts.append(content)
+            else:  # keep the order: first send the verdicts that were due before this duplicate
                 self._send_verdicts(verdicts)
                 verdicts = []
-                self._send_duplicate(duplicate)
-            else:
-                verdicts.append(verdict)
+                self._send_duplicate(content, device)
         self._send_verdicts(verdicts)
 
     def close(self) -> None:
         """Release all waiting packets, and close the sockets."""
         self.release(float("inf"))
-        self.socket.close()
-        if self._raw_socket:
-            self._raw_socket.close()
+        for open_socket in (self.socket, *self._raw_sockets.values()):
+            open_socket.close()
 
     def _schedule_packet(self, start: int, end: int) -> None:
-        """Decide the verdict and the due time for the packet whose message is at this position of the buffer."""
-        queue_number, packet_id = nfnetlink.packet(self._buffer, start)
-        rule = self._rules.get(queue_number)
-        now_s, random = time.monotonic(), self._random.random
-        if rule is None:  # the rule was removed while the packet was on its way to us
-            self._push(0.0, queue_number, encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT))
+        """Find the rule for the packet whose message is at this position of the buffer, and apply it."""
+        number, packet_id = nfnetlink.packet(self._buffer, start)
+        content = nfnetlink.attribute(self._buffer, start, end, nfnetlink.ATTR_PAYLOAD)
+        headers = packet.parse(content)
+        # A packet without hops is our own duplicate of a multicast.
+        if headers is None or headers.is_link_control or not headers.hop_limit:
+            self._push(0.0, number, encode_verdict(number, packet_id, ACCEPT))
             return
-        previous = self._previous[queue_number]
-        if rule.loss and self._is_lost(rule, previous):
-            self._push(0.0, queue_number, encode_verdict(queue_number, packet_id, nfnetlink.DROP))
+        if len(self.sources) < SOURCES_MAX:
+            self.sources.add(headers.source)
+        port = deciding_port(self._rules.get(number, {}), headers.ports)
+        flow = self._flows.get((number, port))
+        if (
+            flow is None
+        ):  # only other ports have a rule, or it was removed while the packet was on its way to us
+            self._push(0.0, number, encode_verdict(number, packet_id, ACCEPT))
             return
-        verdict = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT)
-        packet = packet_content(self._buffer, start, end) if needs_payload(rule) else b""
-        if rule.reset and random() < rule.reset:
-            verdict = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT, as_reset(packet))
-        if rule.corrupt and random() < rule.corrupt:
-            verdict = encode_verdict(
-                queue_number, packet_id, nfnetlink.ACCEPT, with_bit_flipped(packet, random())
+        effects = self._apply(flow, number, packet_id, content, headers.size_bytes)
+        if "duplicate" in effects:
+            device = int.from_bytes(
+                nfnetlink.attribute(self._buffer, start, end, nfnetlink.ATTR_DEVICE), "big"
             )
-        self._push(now_s + self._delay_s(rule, previous), queue_number, verdict)
-        if rule.duplicate and random() < rule.duplicate:
-            self._push(now_s + self._delay_s(rule, previous), queue_number, b"", packet)
+            self._push(time.monotonic() + self._delay_s(flow), number, content, device)
+        if PROBE_PORT not in headers.ports:
+            for effect in ("", *effects):
+                self.counts[number, port, effect] += 1
 
-    def _is_lost(self, rule: LinkRule, previous: _PreviousPacket) -> bool:
+    def _apply(self, flow: _Flow, number: int, packet_id: int, content: bytes, size_bytes: int) -> list[str]:
+        """Schedule the verdict for a packet, and return the random effects that it has drawn."""
+        rule, now_s, random = flow.rule, time.monotonic(), self._random.random
+        if rule.blocked or flow.busy_until_s > now_s + BACKLOG_S_MAX:
+            self._push(0.0, number, encode_verdict(number, packet_id, DROP))
+            return []
+        if rule.loss and self._is_lost(flow):
+            self._push(0.0, number, encode_verdict(number, packet_id, DROP))
+            return ["loss"]
+        effects, replacement = [], b""
+        if (
+            len(content) >= size_bytes
+        ):  # else it was queued for an earlier rule, which needed only its headers
+            if rule.reset and random() < rule.reset and (replacement := packet.as_reset(content)):
+                effects.append("reset")
+            elif rule.corrupt and random() < rule.corrupt:
+                replacement = packet.with_bit_flipped(content, random())
+            if rule.duplicate and random() < rule.duplicate:
+                effects.append("duplicate")
+        if rule.rate_kbit:
+            now_s = flow.busy_until_s = max(now_s, flow.busy_until_s) + size_bytes * 8 / (
+                1000 * rule.rate_kbit
+            )
+        self._push(
+            now_s + self._delay_s(flow), number, encode_verdict(number, packet_id, ACCEPT, replacement)
+        )
+        return effects
+
+    def _is_lost(self, flow: _Flow) -> bool:
         """Decide whether to drop a packet. With probability `loss_correlation`, it shares the previous one's fate."""
-        random = self._random.random
+        rule, random = flow.rule, self._random.random
         if not (rule.loss_correlation and random() < rule.loss_correlation):
-            previous.was_lost = random() < rule.loss
-        return previous.was_lost
+            flow.was_lost = random() < rule.loss
+        return flow.was_lost
 
-    def _delay_s(self, rule: LinkRule, previous: _PreviousPacket) -> float:
-        random = self._random.random
+    def _delay_s(self, flow: _Flow) -> float:
+        rule, random = flow.rule, self._random.random
         if rule.reorder and random() < rule.reorder:
             return 0.0
         if not rule.jitter_ms:
             return rule.delay_ms / 1000
-        previous.jitter_draw = correlated(random(), previous.jitter_draw, rule.delay_correlation)
-        return max(0.0, rule.delay_ms + extra_ms(rule, previous.jitter_draw)) / 1000
+        flow.jitter_draw = correlated(random(), flow.jitter_draw, rule.delay_correlation)
+        return max(0.0, rule.delay_ms + extra_ms(rule, flow.jitter_draw)) / 1000
 
-    def _push(self, due_s: float, number: int, verdict: bytes, duplicate: bytes = b"") -> None:
+    def _push(self, due_s: float, number: int, content: bytes, device: int | None = None) -> None:
         self._sequence += 1
-        heapq.heappush(self._waiting, (due_s, self._sequence, number, verdict, duplicate))
+        heapq.heappush(self._waiting, (due_s, self._sequence, number, content, device))
 
     def _send_verdicts(self, verdicts: list[bytes]) -> None:
         for first in range(0, len(verdicts), VERDICTS_PER_CALL_MAX):
             self.socket.send(b"".join(verdicts[first : first + VERDICTS_PER_CALL_MAX]))
 
-    def _send_duplicate(self, packet: bytes) -> None:
-        checksummed = with_checksum(packet)
-        if checksummed and self._raw_socket:
-            with contextlib.suppress(OSError):  # a full buffer: then it is not duplicated
-                # Bytes 16 to 19 are the packet's IPv4 destination.
-                self._raw_socket.sendto(checksummed, (socket.inet_ntoa(packet[16:20]), 0))
+    def _send_duplicate(self, content: bytes, device: int) -> None:
+        """Deliver a copy of a packet to this node, and to no other."""
+        headers = packet.parse(content)
+        assert headers is not None, "it was parsed when it arrived"
+        copy, destination = packet.with_checksum(content), packet.address_text(headers.destination)
+        if headers.is_multicast:
+            if not _has_joined(headers.destination, device):  # the kernel would send the copy out
+                return
+            copy = packet.with_no_hops(copy)
+        family = socket.AF_INET6 if headers.is_ipv6 else socket.AF_INET
+        if family not in self._raw_sockets:
+            self._raw_sockets[family] = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW)
+        raw = self._raw_sockets[family]
+        with contextlib.suppress(OSError):  # a full buffer: then it is not duplicated
+            if headers.is_ipv6:
+                raw.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, device)
+                raw.sendto(copy, (destination, 0, 0, device))
+            elif headers.is_multicast:
+                raw.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, struct.pack("8xi", device))
+                raw.sendto(copy, (destination, 0))
+            else:  # the route is that of this address, whatever the header says, so a broadcast stays here too
+                raw.sendto(copy, (self.address, 0))
 
-    def _bind(self, number: int, *, needs_payload: bool) -> None:
-        if number not in self._bound:
-            for attributes in nfnetlink.bind(QUEUE_PACKETS_MAX):
-                self._configure(number, attributes)
-            self._bound.add(number)
-        self._configure(number, nfnetlink.copy_mode(needs_payload=needs_payload))
+    def _bind(self, number: int, size_bytes: int) -> None:
+        if self._bound.get(number) != size_bytes:
+            binding = {} if number in self._bound else nfnetlink.bind(QUEUE_PACKETS_MAX)
+            self._configure(number, binding | nfnetlink.copy_mode(size_bytes))
+            self._bound[number] = size_bytes
 
     def _configure(self, number: int, attributes: dict[int, bytes]) -> None:
         """Send one configuration message and wait for its acknowledgement, handling any packets that arrive first."""
@@ -372,12 +326,38 @@ class Queue:
             for kind, start, end in nfnetlink.messages(self._buffer, size):
                 if kind == nfnetlink.MSG_PACKET:
                     self._schedule_packet(start, end)
-                elif kind == nfnetlink.NLMSG_ERROR:
+                elif kind == nfnetlink.NLMSG_ERROR and nfnetlink.is_about_configuration(self._buffer, start):
                     code = nfnetlink.error(self._buffer, start)
                     if code:
                         raise QueueError(_error_message(number, code))
                     return
         raise QueueError(f"the kernel did not answer the configuration of queue {number}; try again")
+
+
+def _has_joined(group: bytes, device: int) -> bool:
+    """Whether this node listens to a multicast group on the device with this index."""
+    if len(group) == 16:
+        table, wanted = "igmp6", group.hex()
+    else:
+        table, wanted = "igmp", f"{int.from_bytes(group, sys.byteorder):08X}"
+    index = ""  # a line that is not indented begins with the index of a device
+    for line in Path("/proc/self/net", table).read_text(encoding="ascii", errors="replace").splitlines():
+        if not line[0].isspace():
+            index = line.split()[0]
+        if index == str(device) and wanted in line.split():
+            return True
+    return False
+
+
+def _open_queue(random: Random) -> Queue:
+    netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
+    netlink.bind((0, 0))
+    try:
+        netlink.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
+    except PermissionError:  # in a user namespace only up to net.core.rmem_max
+        netlink.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+    netlink.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)
+    return Queue(random, netlink)
 
 
 def _error_message(number: int, code: int) -> str:
@@ -390,98 +370,108 @@ def _error_message(number: int, code: int) -> str:
 
 
 class Daemon:
-    """The main loop, which reads states from standard input, maintains the iptables chain and serves the queue."""
+    """The main loop, which reads states from standard input, maintains the iptables chains and serves the queue."""
 
     def __init__(self, random: Random) -> None:
-        self._queue = Queue(random)
-        self._queue_numbers: dict[str, int] = {}  # by address, for every address that has ever had a rule
+        self._random = random
+        self._state = State()
+        self._queue: Queue | None = None  # on a kernel without one, the daemon is only a witness
+        self._witness = Witness()
+        self._earlier_sources: set[bytes] = set()  # `Queue.sources` in the previous report
+        self._address_events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+        self._address_events.bind((0, ADDRESS_EVENTS))
+        self._has_reported = False
         self._pending = b""  # the incomplete last line of the input
-        self._has_rules = False
-        #: Each (iptables command, built-in chain) that jumps to our chain.
-        self._jumps: set[tuple[str, str]] = set()
+        self._installed: set[str] = set()  # the iptables commands that have our chains
         self._last_input_s = time.monotonic()
 
     def serve(self) -> None:
         """Run until standard input ends or falls silent, or SIGTERM comes; then remove the rules and free packets."""
-        queue, stdin = self._queue, sys.stdin.fileno()
+        stdin, frames = sys.stdin.fileno(), self._witness.socket
         os.set_blocking(stdin, False)
         # This code creates no reference cycles, and a collection would add unwanted jitter.
         gc.disable()
         try:
-            while True:
-                ready, _, _ = select.select([queue.socket, stdin], [], [], queue.wait_s())
-                had_packets = queue.socket in ready and queue.receive()
-                queue.release(time.monotonic())
-                if stdin in ready and not self._read_states(stdin):
-                    return
-                if time.monotonic() - self._last_input_s > SILENCE_S:
+            while time.monotonic() - self._last_input_s <= SILENCE_S:
+                had_packets = False
+                if (queue := self._queue) is None:
+                    ready, _, _ = select.select([frames, stdin], [], [], POLL_S_MAX)
+                else:
+                    ready, _, _ = select.select([queue.socket, frames, stdin], [], [], queue.wait_s())
+                    had_packets = queue.socket in ready and queue.receive()
+                    queue.release(time.monotonic())
+                if frames in ready:
+                    self._witness.receive()
+                if stdin in ready and not self._read_requests(stdin):
                     return
                 if had_packets:
                     time.sleep(COALESCE_S)
         finally:
-            if self._has_rules:
-                _run(["sh", "-c", heal_script()])
-            queue.receive()
-            queue.close()
+            if self._installed:
+                _run(["sh", "-c", chains.heal_script()])
+            if self._queue is not None:
+                self._queue.receive()
+                self._queue.close()
 
-    def _read_states(self, stdin: int) -> bool:
-        """Apply each complete line as the new state. Return False at the end of the input."""
+    def _read_requests(self, stdin: int) -> bool:
+        """Respond to each complete line. Return False at the end of the input."""
         data = os.read(stdin, 1 << 16)
         self._last_input_s = time.monotonic()
         *lines, self._pending = (self._pending + data).split(b"\n")
         for line in filter(None, lines):
             try:
-                self._set_state(msgspec.json.decode(line, type=State))
-                print("ok", flush=True)  # noqa: T201 - the answer of the protocol
+                state: State | None = msgspec.json.decode(line, type=State | None)
+                report = self._report()
+                if state is not None:
+                    self._set_state(state)
+                self._witness.restart(is_watching=self._state.is_watching, open_ports=self._state.open_ports)
+                print(msgspec.json.encode(report).decode(), flush=True)  # noqa: T201 - the answer of the protocol
             except (QueueError, OSError, msgspec.DecodeError) as error:
                 print(f"error: {str(error).replace(chr(10), ' ')}", flush=True)  # noqa: T201
         return bool(data)
 
+    def _report(self) -> Report:
+        # A frame reaches the witness just before its queue. So read the queue last, and, for a frame that came between
+        # these two steps of the previous report, also count the sources of that one.
+        self._witness.receive()
+        counts, sources = [], set[bytes]()
+        if (queue := self._queue) is not None:
+            queue.receive(QUEUE_PACKETS_MAX)
+            counts = [(*key, count) for key, count in queue.counts.items()]
+            sources, queue.sources, queue.counts = queue.sources, set(), Counter()
+        queued = set(map(packet.address_text, sources | self._earlier_sources))
+        self._earlier_sources = sources
+        unqueued = [sample for sample in self._witness.samples if sample.source not in queued]
+        return Report(counts, unqueued, self._have_interfaces_changed())
+
+    def _have_interfaces_changed(self) -> bool:
+        has_changed, self._has_reported = not self._has_reported, True  # nothing is known of the time before
+        for _ in range(QUEUE_PACKETS_MAX):
+            try:
+                self._address_events.recv(1, socket.MSG_DONTWAIT)
+            except BlockingIOError:
+                break
+            except OSError:  # there were more events than the socket holds
+                pass
+            has_changed = True
+        return has_changed
+
     def _set_state(self, state: State) -> None:
-        for address, rule in state.peers.items():
-            if ":" in address and (rule.duplicate or rule.reset):
-                raise QueueError(
-                    f"{address}: the queue duplicates and resets IPv4 packets only; use a kernel with netem"
-                )
-            self._queue_numbers.setdefault(address, FIRST_QUEUE + len(self._queue_numbers))
-        queues = {
-            address: self._queue_numbers[address] for address, rule in state.peers.items() if not rule.blocked
-        }
-        self._queue.set_rules({number: state.peers[address] for address, number in queues.items()})
-        # A blocked address has no queue, and so gets None.
-        self._write_chain({address: queues.get(address) for address in state.peers}, state.client_port)
-
-    def _write_chain(
-        self, queue_by_address: Mapping[str, int | None], client_port: ClientPort | None
-    ) -> None:
-        """Rewrite our chain; see `chain`.
-
-        The chain and the jumps to it remain until the daemon exits, so that a later change takes only one command.
-        """
-        # IPv4 and IPv6 each have a chain. Include earlier addresses, so that a chain that loses all rules is emptied.
-        addresses = self._queue_numbers if self._has_rules else queue_by_address
-        for iptables in iptables_commands(addresses):
-            family_queues = {
-                address: number
-                for address, number in queue_by_address.items()
-                if iptables_commands([address]) == (iptables,)
-            }
-            self._has_rules = True
-            _run([f"{iptables}-restore", "-w", "--noflush"], chain(family_queues, client_port))
-            # Only the responses to clients are outgoing packets.
-            for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in family_queues else ("PREROUTING",):
-                if (iptables, hook) not in self._jumps:
-                    self._ensure_jump(iptables, hook)
-                    self._jumps.add((iptables, hook))
-
-    @staticmethod
-    def _ensure_jump(iptables: str, hook: str) -> None:
-        """Make a built-in chain, such as PREROUTING, jump to our chain, unless it already does."""
-        jump = [hook, "-j", CHAIN]
-        with contextlib.suppress(QueueError):  # -C fails if the jump is missing; then -A adds it
-            _run([iptables, "-w", "-t", "mangle", "-C", *jump])
-            return
-        _run([iptables, "-w", "-t", "mangle", "-A", *jump])
+        self._state = state
+        if state.chains and self._queue is None:
+            self._queue = _open_queue(self._random)
+        if self._queue is not None:
+            self._queue.address = state.address
+            self._queue.set_rules(state.queues)
+        for iptables, text in state.chains.items():
+            jumps = "" if iptables in self._installed else chains.JUMPS
+            try:
+                _run([f"{iptables}-restore", "-w", "--noflush"], f"{text}{jumps}COMMIT\n")
+                self._installed.add(iptables)
+            except QueueError:
+                if iptables == "iptables":
+                    raise
+                # A kernel may have IPv6, but no ip6tables. If the nodes use IPv6, the witness reports that.
 
 
 def _run(argv: Iterable[str], stdin: str = "") -> None:
@@ -513,8 +503,9 @@ def main() -> int:
     signal.signal(signal.SIGINT, stop)
     try:
         if sys.argv[1:] == ["--check"]:
-            queue = Queue(Random())
-            queue.set_rules({FIRST_QUEUE - 1: LinkRule(duplicate=1.0)})
+            queue = _open_queue(Random())
+            queue.set_rules({chains.FIRST_QUEUE - 1: {0: LinkRule(duplicate=1.0)}})
+            Witness().socket.close()
             queue.close()
             return 0
         with contextlib.suppress(PermissionError):  # on a busy machine a late verdict is a longer delay

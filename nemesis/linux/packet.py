@@ -1,8 +1,8 @@
-"""Pure functions on raw IPv4 packets, with which `nemesis.linux.nfqueue` duplicates, corrupts and resets TCP and UDP.
+"""Pure functions on raw IP packets, with which `nemesis.linux.nfqueue` reads, duplicates, corrupts and resets them.
 
-The offsets are those of the IPv4 header: byte 0 holds the version and the header's length in 32-bit words, bytes 2-3
-the total length, 6-7 the fragment flag and offset, 9 the protocol, 10-11 the checksum, and 12-19 the two addresses.
-IPv4 and TCP headers without options have 20 bytes each, and an IPv6 header has 40.
+    header   bytes   length                   protocol   hop limit   addresses   also
+    IPv4     20+     2-3, with the header     9          8           12-19       0: its size; 6-7: fragment; 10-11: sum
+    IPv6     40      4-5, without the header  6          7           8-39        extension headers may follow
 
 >>> udp = bytes.fromhex("4500001d000000004011000001010101020202020035003500090000") + b"x"
 >>> with_checksum(udp)[26:28].hex()
@@ -11,28 +11,117 @@ IPv4 and TCP headers without options have 20 bytes each, and an IPv6 header has 
 
 from __future__ import annotations
 
-TCP, UDP = 6, 17
+import socket
+import struct
+from typing import NamedTuple
+
+IGMP, TCP, UDP, ICMPV6, SCTP = 2, 6, 17, 58, 132
 RST, ACK = 4, 16
+HEADERS_BYTES = 128  # so much of a packet is enough for `parse`
+IPV4_SOURCE_AT, IPV6_SOURCE_AT = 12, 8
 CHECKSUM_AT = {TCP: 16, UDP: 6}  # the offset of the checksum in each protocol's header
-_FRAGMENT_MASK = 0x3FFF  # the flag "more fragments" and the fragment offset; both are 0 in a whole packet
+_NAMES = {1: "ICMP", TCP: "TCP", UDP: "UDP", ICMPV6: "ICMPv6", 112: "VRRP", SCTP: "SCTP"}
+_OPTION_HEADERS, _FRAGMENT_HEADER = (0, 43, 60), 44  # the extension headers of IPv6
+#: The ICMPv6 types of multicast listener discovery (MLD) and of neighbour discovery.
+_LINK_CONTROL_TYPES = frozenset((*range(130, 138), 143))
+_PORTS = struct.Struct(">HH")
+
+
+class Headers(NamedTuple):
+    """What the headers of a packet say.
+
+    Attributes:
+        source, destination: addresses, of 4 or 16 bytes.
+        protocol, payload_at: the protocol above IP, and the offset of its header.
+        ports: the source and the destination port; empty for other protocols, and for later fragments.
+        is_link_control: whether it is neighbour discovery, MLD or IGMP. Like ARP, those are not the nodes' traffic.
+    """
+
+    source: bytes
+    destination: bytes
+    protocol: int
+    payload_at: int
+    size_bytes: int
+    hop_limit: int
+    is_fragment: bool
+    ports: tuple[int, ...]
+    is_link_control: bool
+
+    @property
+    def is_ipv6(self) -> bool:
+        return len(self.source) == 16
+
+    @property
+    def is_multicast(self) -> bool:
+        return self.destination[0] == 0xFF if self.is_ipv6 else self.destination[0] >> 4 == 0xE
+
+    def describe(self) -> str:
+        """Return a text such as "UDP to 239.1.2.3 port 9000"."""
+        text = (
+            f"{_NAMES.get(self.protocol, f'IP protocol {self.protocol}')} to {address_text(self.destination)}"
+        )
+        return f"{text} port {self.ports[1]}" if self.ports else text
+
+
+def address_text(address: bytes) -> str:
+    """Return an address as `ip` prints it."""
+    return socket.inet_ntop(socket.AF_INET6 if len(address) == 16 else socket.AF_INET, address)
+
+
+def parse(packet: bytes) -> Headers | None:
+    """Read the headers at the start of a packet; None if it is not IP."""
+    if len(packet) >= 20 and packet[0] >> 4 == 4:
+        source, destination, hop_limit = packet[12:16], packet[16:20], packet[8]
+        protocol, at, size_bytes = packet[9], (packet[0] & 15) * 4, packet[2] << 8 | packet[3]
+        fragment_offset, has_more_fragments = (packet[6] & 0x1F) << 8 | packet[7], packet[6] & 0x20
+    elif len(packet) >= 40 and packet[0] >> 4 == 6:
+        source, destination, hop_limit = packet[8:24], packet[24:40], packet[7]
+        protocol, at, size_bytes = packet[6], 40, 40 + (packet[4] << 8 | packet[5])
+        fragment_offset = has_more_fragments = 0
+        while protocol in _OPTION_HEADERS and at + 8 <= len(packet):
+            protocol, at = packet[at], at + 8 * (packet[at + 1] + 1)
+        if protocol == _FRAGMENT_HEADER and at + 8 <= len(packet):
+            fragment_offset, has_more_fragments = (
+                packet[at + 2] << 5 | packet[at + 3] >> 3,
+                packet[at + 3] & 1,
+            )
+            protocol, at = packet[at], at + 8
+    else:
+        return None
+    ports: tuple[int, ...] = ()
+    is_link_control = protocol == IGMP
+    if not fragment_offset and at + 4 <= len(packet):
+        if protocol in (TCP, UDP, SCTP):
+            ports = _PORTS.unpack_from(packet, at)
+        elif protocol == ICMPV6:
+            is_link_control = packet[at] in _LINK_CONTROL_TYPES
+    is_fragment = bool(fragment_offset or has_more_fragments)
+    return Headers(
+        source, destination, protocol, at, size_bytes, hop_limit, is_fragment, ports, is_link_control
+    )
 
 
 def with_checksum(packet: bytes) -> bytes:
-    """Return an IPv4 packet with its TCP or UDP checksum recomputed; empty for fragments and other protocols."""
-    if len(packet) < 20 or packet[0] >> 4 != 4:  # not IPv4
-        return b""
-    ip_header_bytes, protocol = (packet[0] & 15) * 4, packet[9]
-    is_fragment = int.from_bytes(packet[6:8], "big") & _FRAGMENT_MASK
-    offset = CHECKSUM_AT.get(protocol)
-    if offset is None or is_fragment or len(packet) < ip_header_bytes + offset + 2:
-        return b""
-    segment = bytearray(packet[ip_header_bytes:])
+    """Return a packet with its TCP or UDP checksum recomputed. Fragments and other protocols already have theirs."""
+    headers = parse(packet)
+    if headers is None or headers.is_fragment or headers.protocol not in CHECKSUM_AT:
+        return packet
+    segment, offset = bytearray(packet[headers.payload_at :]), CHECKSUM_AT[headers.protocol]
+    if len(segment) < offset + 2:
+        return packet
     segment[offset : offset + 2] = b"\0\0"
-    pseudo_header = packet[12:20] + bytes((0, protocol)) + len(segment).to_bytes(2, "big")
+    # IPv6 has wider fields in another order, which gives the same sum.
+    pseudo_header = headers.source + headers.destination + struct.pack(">HH", headers.protocol, len(segment))
     checksum = internet_checksum(pseudo_header + bytes(segment))
     # In UDP, a checksum of zero means "no checksum".
-    segment[offset : offset + 2] = (checksum or (0xFFFF if protocol == UDP else 0)).to_bytes(2, "big")
-    return packet[:ip_header_bytes] + bytes(segment)
+    segment[offset : offset + 2] = (checksum or (0xFFFF if headers.protocol == UDP else 0)).to_bytes(2, "big")
+    return packet[: headers.payload_at] + bytes(segment)
+
+
+def with_no_hops(packet: bytes) -> bytes:
+    """Return a packet with the hop limit 0. The kernel delivers such a multicast only to this machine."""
+    at = 7 if packet[0] >> 4 == 6 else 8
+    return packet[:at] + b"\0" + packet[at + 1 :]
 
 
 def internet_checksum(data: bytes) -> int:
@@ -50,27 +139,30 @@ def internet_checksum(data: bytes) -> int:
 
 
 def as_reset(packet: bytes) -> bytes:
-    """Turn a TCP segment into a bare header with RST set. Return any other packet unchanged.
+    """Turn a TCP segment into a bare header with RST set. For any other packet, return nothing.
 
     If the segment arrives in order, it resets the receiver at once (RFC 9293, section 3.10.7.4). The sender is reset
     at its next send, because the receiver no longer knows the connection.
     """
-    is_ipv4 = len(packet) >= 20 and packet[0] >> 4 == 4
-    ip_header_bytes = (packet[0] & 15) * 4 if is_ipv4 else 0
+    headers = parse(packet)
     if (
-        not is_ipv4
-        or packet[9] != TCP
-        or len(packet) < ip_header_bytes + 20
-        or int.from_bytes(packet[6:8], "big") & _FRAGMENT_MASK
+        headers is None
+        or headers.protocol != TCP
+        or headers.is_fragment
+        or len(packet) < headers.payload_at + 20
     ):
-        return packet
-    # Keep only the two headers, and correct the IP header's total length and checksum.
-    reset = bytearray(packet[: ip_header_bytes + 20])
-    reset[2:4] = len(reset).to_bytes(2, "big")
-    reset[10:12] = b"\0\0"
-    reset[10:12] = internet_checksum(bytes(reset[:ip_header_bytes])).to_bytes(2, "big")
+        return b""
+    # Keep only the headers, and correct the length and the checksum in that of IP.
+    at = headers.payload_at
+    reset = bytearray(packet[: at + 20])
+    if headers.is_ipv6:
+        reset[4:6] = (len(reset) - 40).to_bytes(2, "big")
+    else:
+        reset[2:4] = len(reset).to_bytes(2, "big")
+        reset[10:12] = b"\0\0"
+        reset[10:12] = internet_checksum(bytes(reset[:at])).to_bytes(2, "big")
     # Set TCP's header length (5 words, so no options) and its flags.
-    reset[ip_header_bytes + 12 : ip_header_bytes + 14] = bytes((5 << 4, RST | ACK))
+    reset[at + 12 : at + 14] = bytes((5 << 4, RST | ACK))
     return with_checksum(bytes(reset))
 
 

@@ -7,7 +7,7 @@ a u32 filter on its address; together these are the "skeleton". The leaf qdisc b
 
     healthy              pfifo
     blocked              blackhole, which drops packets without an error for the sender
-    anything else        netem, if the kernel has it
+    anything else        netem, if the kernel has it; `is_beyond_netem` has the exceptions
 
 A bandwidth limit is the rate of the class, so it needs no netem. The uniform jitter of a `LinkRule` is an extra delay
 in [0, jitter]. netem instead takes a mean delay and a deviation to both sides, so half of the jitter is added to the
@@ -15,8 +15,9 @@ mean, and the other half is the deviation.
 
 Invariants
     1. Only traffic to the addresses of peers is shaped. Clients and control connections take the root's direct path.
-    2. A device's state is written as a whole, and idempotently. The skeleton is the same for every ruleset, and leaves
-       and rates are replaced in place. So changing one link never opens another, not even for a moment.
+       Multicast does too, since a sender cannot withhold it from only some nodes; the receiver's queue handles it.
+    2. A device's state can be written as a whole, and idempotently. The skeleton is the same for every ruleset, and
+       leaves and rates are replaced in place. So changing one link never opens another, even for a moment.
     3. Only our own root qdisc, which has the handle `5b:`, is ever removed.
     4. netem keeps the settings that a change leaves out, such as corruption or a jitter distribution. So the handle of
        a netem leaf encodes which settings it has: a rule with other settings gets a new leaf, in one step.
@@ -42,7 +43,7 @@ from splitbrain.nemesis.target import Distribution, LinkRule, Ruleset
 
 HANDLE = "5b:"
 FAULT_LEAVES = ("blackhole", "netem")  # the qdiscs that implement faults
-NETEM_FIELDS = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt")
+NETEM_FIELDS = ("delay_ms", "jitter_ms", "loss", "reorder", "corrupt")
 FIRST_CLASS, CLASSES_MAX = 0x10, 0x100  # the class number of the first peer, and the limit on class numbers
 FIRST_NETEM = 0x1000  # the lowest handle of a netem leaf; see `_handle`
 RATE_UNLIMITED = "10gbit"
@@ -50,6 +51,8 @@ RATE_UNLIMITED_KBIT = 10_000_000
 RATE_BIT_MIN = 8  # htb counts bytes, and rejects a rate below one byte per second
 # netem drops what it cannot hold. About this many full frames are in flight at 300 ms and 300 MB/s.
 NETEM_LIMIT_PACKETS = 100_000
+# netem silently caps its deviation at 2**31 ns, and tc passes a delay as 2**32 ticks of 64 ns at most.
+NETEM_DEVIATION_MS_MAX, NETEM_MEAN_MS_MAX = 2_147, 274_000
 
 #: The ICMPv6 types of neighbour discovery. Like ARP they must always pass, or a one-way fault would cut both ways.
 NEIGHBOR_DISCOVERY = (135, 136)
@@ -63,9 +66,22 @@ def needs_netem(rule: LinkRule) -> bool:
     return not rule.blocked and any(getattr(rule, name) for name in NETEM_FIELDS)
 
 
-def skeleton(node: str, peers: Peers, device: str) -> str:
+def is_beyond_netem(rule: LinkRule) -> bool:
+    """Whether netem would not shape a link as the rule says. It has duplicates, but does not count them."""
+    mean_ms, deviation_ms = _mean_and_deviation_ms(rule)
+    is_too_long = deviation_ms > NETEM_DEVIATION_MS_MAX or mean_ms > NETEM_MEAN_MS_MAX
+    return bool(is_too_long or rule.delay_correlation or rule.duplicate)
+
+
+def skeleton(node: str, peers: Peers, device: str, open_ports: Sequence[int] = ()) -> str:
     """Return the batch that sets up the root, classes and filters on a device that lacks them, with healthy links."""
     lines = [f"qdisc add dev {device} root handle {HANDLE} htb default 0"]
+    lines += [
+        f"filter add dev {device} parent {HANDLE} protocol ip prio 1 u32 match ip protocol 6 0xff "
+        f"match ip {end} {port} 0xffff flowid {HANDLE}"
+        for port in open_ports
+        for end in ("sport", "dport")
+    ]
     # If a peer has an IPv6 address, let neighbour discovery bypass the classes. Protocol 58 is ICMPv6, whose type is
     # the first byte after the 40 bytes of the IPv6 header.
     if any(":" in str(target) for _, _, targets in _classes(node, peers) for target in targets):
@@ -96,30 +112,21 @@ def leaves(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
+def script(rules: Ruleset, node: str, peers: Peers, device: str, open_ports: Sequence[int] = ()) -> str:
     """Return a shell script that applies these rules to a device in any state, or fails with tc's error."""
     return (
         "set -e\n"
         f"tc qdisc show dev {device} root | grep -q 'qdisc htb {HANDLE} root' || tc -batch - <<'END'\n"
-        f"{skeleton(node, peers, device)}END\n"
+        f"{skeleton(node, peers, device, open_ports)}END\n"
         f"tc -batch - <<'END'\n{leaves(rules, node, peers, device)}END\n"
     )
 
 
-def change_script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
-    """Like `script`, but three times faster if the device already has the skeleton."""
-    return (
-        f"tc -batch - 2>/dev/null <<'END' && exit\n{leaves(rules, node, peers, device)}END\n"
-        f"{script(rules, node, peers, device)}"
-    )
-
-
-def has_faulty_link(rules: Ruleset, node: str) -> bool:
-    """Whether any outgoing link of the node has a fault that tc implements."""
-    return any(
-        src == node and (rule.blocked or needs_netem(rule) or rule.rate_kbit > 0)
-        for (src, _), rule in rules.links.items()
-    )
+def changed_leaves(before: Ruleset, rules: Ruleset, node: str, peers: Peers, device: str) -> str:
+    """Return the part of `leaves` that a device needs which has the rules `before`."""
+    known = set(leaves(before, node, peers, device).splitlines(keepends=True))
+    lines = leaves(rules, node, peers, device).splitlines(keepends=True)
+    return "".join(line for line in lines if line not in known)
 
 
 def rate_limited_peers(rules: Ruleset, node: str) -> frozenset[str]:
@@ -144,10 +151,11 @@ def heal_script(device: str) -> str:
 
 
 class Leaf(NamedTuple):
-    """The number of packets that a leaf qdisc has seen. A new handle means a new leaf, which counts from zero."""
+    """The numbers of packets that a leaf qdisc has seen, and dropped. A leaf with a new handle counts from zero."""
 
     handle: str
     packets: int
+    drops: int
 
 
 def parse_packet_counts(
@@ -157,14 +165,14 @@ def parse_packet_counts(
 
     >>> output = '[{"kind": "blackhole", "handle": "8:", "parent": "5b:10", "packets": 0, "drops": 7}]'
     >>> parse_packet_counts(output, "a", {"a": "", "b": ""}, frozenset())
-    {'b': Leaf(handle='8:', packets=7)}
+    {'b': Leaf(handle='8:', packets=7, drops=7)}
     """
     peer_of = {classid: peer for classid, peer, _ in _classes(node, peers)}
     counts: dict[str, Leaf] = {}
     for qdisc in msgspec.json.decode(output, type=list[_QdiscStats]):
         peer = peer_of.get(qdisc.parent)
         if peer is not None and (qdisc.kind in FAULT_LEAVES or peer in limited_peers):
-            counts[peer] = Leaf(qdisc.handle, qdisc.packets + qdisc.drops)
+            counts[peer] = Leaf(qdisc.handle, qdisc.packets + qdisc.drops, qdisc.drops)
     return counts
 
 
@@ -223,13 +231,16 @@ def _leaf_options(rule: LinkRule) -> str:
     options = [f"netem limit {NETEM_LIMIT_PACKETS} delay {_delay_options(rule)}"]
     if rule.loss:
         options.append(f"loss {netem_loss(rule)}")
-    chances = ((name, getattr(rule, name)) for name in ("duplicate", "reorder", "corrupt"))
+    chances = ((name, getattr(rule, name)) for name in ("reorder", "corrupt"))
     options += [f"{name} {without_exponent(chance * 100)}%" for name, chance in chances if chance]
     return " ".join(options)
 
 
+def _mean_and_deviation_ms(rule: LinkRule) -> tuple[float, float]:
+    return rule.delay_ms + rule.jitter_ms / 2, rule.jitter_ms / (2 if rule.distribution == "uniform" else 4)
+
+
 def _delay_options(rule: LinkRule) -> str:
-    is_uniform = rule.distribution == "uniform"
-    mean_ms, deviation_ms = rule.delay_ms + rule.jitter_ms / 2, rule.jitter_ms / (2 if is_uniform else 4)
-    shape = f" distribution {rule.distribution}" if not is_uniform and rule.jitter_ms else ""
+    mean_ms, deviation_ms = _mean_and_deviation_ms(rule)
+    shape = f" distribution {rule.distribution}" if rule.distribution != "uniform" and rule.jitter_ms else ""
     return f"{without_exponent(mean_ms)}ms {without_exponent(deviation_ms)}ms{shape}"

@@ -162,7 +162,7 @@ class Nemesis:
     @property
     def rules(self) -> Ruleset:
         """The desired state of the network."""
-        parts = [impact.rules for _, impact in self._active.values() if impact.rules.links]
+        parts = [impact.rules for _, impact in self._active.values() if impact.rules != HEALTHY]
         if parts != self._composed[0]:
             self._composed = parts, compose(parts)
         return self._composed[1]

@@ -10,8 +10,11 @@ was not active and the run is not valid. `unproved`: there is no evidence either
 4. An observation that would be the same without the fault proves nothing.
 5. On real servers, a network fault is proved only if the system's own packets crossed a faulty link, since a fault on
    an unused link tests nothing. There, a probe of a link can only refute the fault.
+6. A loss, a reset or a duplicate is proved only by a packet of the system that it hit. Its links are not probed.
+7. Traffic that a fault has missed (a *leak*) refutes it, whatever a probe has seen.
 
-An `Impact` is a fault's concrete effect on the cluster. A link is *masked* for a fault if another fault blocks it.
+An `Impact` is a fault's concrete effect on the cluster. A `Flow` is a link, or one port of it. It is *masked* for a
+fault if another fault blocks it.
 
 A `ProbeTarget` is a cluster that can be probed. Two of its methods return cumulative counters: `probe_met` has the
 packets that each link carried while it was faulty, and `probe_troubles` how often a node's disk faults and slowdowns
@@ -25,6 +28,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
@@ -34,10 +38,12 @@ import msgspec
 from splitbrain.nemesis.live import aspects
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.impacts import Impact
+from splitbrain.nemesis.plan.rules import rule_of
 from splitbrain.nemesis.target import (
     BYPASSED,
     BYTES_LOST,
     CLIENTS,
+    HEALTHY,
     HEALTHY_DISK,
     NAMES_LOST,
     POWER_LOSSES,
@@ -45,11 +51,14 @@ from splitbrain.nemesis.target import (
     WRITE_BACKS,
     ClockRule,
     DiskRule,
+    Flow,
     Link,
     LinkProbe,
     LinkRule,
     MembershipTarget,
+    Meter,
     ProbeTarget,
+    Ruleset,
     Target,
     UpgradeTarget,
 )
@@ -118,9 +127,9 @@ class PendingProof:
         at_ms: the time of the injection.
         evidence: the results of the probes.
         fault_counts: for each node, how often disk faults and slowdowns had taken effect before the injection.
-        packets_before: for each link, how many packets faults had affected before the injection.
+        packets_before: the counters of packets at the injection.
         probing: the background task that probes after the injection.
-        masked: the fault's links that another fault blocked both after the injection and before the heal.
+        masked: the fault's flows that another fault blocked both after the injection and before the heal.
         used_links: after the heal, the fault's links that carried traffic.
     """
 
@@ -128,15 +137,15 @@ class PendingProof:
     at_ms: float
     evidence: list[Evidence] = field(default_factory=list)
     fault_counts: dict[str, Mapping[str, int]] = field(default_factory=dict)
-    packets_before: Mapping[Link, int] = field(default_factory=dict)
+    packets_before: Mapping[Meter, int] = field(default_factory=dict)
     probing: asyncio.Task[None] | None = None
-    masked: frozenset[Link] = frozenset()
+    masked: frozenset[Flow] = frozenset()
     used_links: tuple[Link, ...] = ()
 
     @property
     def nodes(self) -> set[str]:
         """The nodes that the fault has affected. This is meaningful only if the fault is proved."""
-        if self.impact.rules.links:
+        if self.impact.rules != HEALTHY:
             return {node for link in self.used_links for node in link}
         return set(self.impact.details.get("hit", ()))
 
@@ -194,7 +203,7 @@ class Prover:
         """Read the counters of the fault's effects, and return all its evidence merged."""
         if self._probe_target is None:
             return Evidence("unproved", ("this cluster cannot be probed",))
-        if proof.impact.rules.links:
+        if proof.impact.rules != HEALTHY:
             traffic = await self._run_probe(lambda probes: self._probe_traffic(probes, proof))
             # Rule 5: without traffic, successful probes of the links do not count.
             if self._needs_traffic and traffic.verdict != "proved":
@@ -218,14 +227,16 @@ class Prover:
         impact = proof.impact
         for node in (*impact.disks, *impact.slowed):
             proof.fault_counts[node] = await probes.probe_troubles(node)
-        if impact.rules.links:
+        if impact.rules != HEALTHY:
             proof.packets_before = await probes.probe_met()
-        probeable_links = [
-            link for link in impact.rules.links if link not in proof.masked and CLIENTS not in link
+        probeable_flows = [
+            flow
+            for flow, rule in impact.rules.flows.items()
+            if flow not in proof.masked and _is_probeable(flow, rule)
         ]
-        for link in _sample_links(probeable_links):
+        for flow in _sample_flows(probeable_flows):
             proof.evidence.append(
-                await self._run_probe(functools.partial(self._probe_link, link=link, proof=proof))
+                await self._run_probe(functools.partial(self._probe_link, flow=flow, proof=proof))
             )
         for node in _power_loss_nodes(impact):
             proof.evidence.append(_describe_power_loss(node, proof.fault_counts[node]))
@@ -252,31 +263,32 @@ class Prover:
 
     # -- links ------------------------------------------------------------------------------------------------
 
-    def _masked(self, impact: Impact) -> frozenset[Link]:
-        """Return the fault's links that only other faults block; the fault changes nothing there."""
-        active = self._nemesis.rules.links
+    def _masked(self, impact: Impact) -> frozenset[Flow]:
+        """Return the fault's flows that only other faults block; the fault changes nothing there."""
+        active = self._nemesis.rules
         return frozenset(
-            link
-            for link, rule in impact.rules.links.items()
-            if not rule.blocked and link in active and active[link].blocked
+            flow
+            for flow, rule in impact.rules.flows.items()
+            if not rule.blocked and rule_of(active, *flow).blocked
         )
 
-    async def _probe_link(self, probes: ProbeTarget, *, link: Link, proof: PendingProof) -> Evidence:
-        """Probe a link. Proof requires that the result fits both the combined rules and the fault's own."""
-        src, dst = link
-        rules, was_written = self._nemesis.rules.links, self._nemesis.is_network_written
-        forward, backward = _both_ways(rules, link)
-        this_fault_rules = _both_ways(proof.impact.rules.links, link)
+    async def _probe_link(self, probes: ProbeTarget, *, flow: Flow, proof: PendingProof) -> Evidence:
+        """Probe a flow. Proof requires that the result fits both the combined rules and the fault's own."""
+        src, dst, port = flow
+        rules, was_written = self._nemesis.rules, self._nemesis.is_network_written
+        forward, backward = _both_ways(rules, flow)
+        this_fault_rules = _both_ways(proof.impact.rules, flow)
         if (forward.blocked or backward.blocked) and not any(rule.blocked for rule in this_fault_rules):
             return Evidence("unproved", (f"another fault blocked the probe from {src} to {dst}",))
         count = _probe_count(forward, backward)
-        result = await probes.probe_link(src, dst, count)
+        result = await probes.probe_link(src, dst, count, port)
         # Rule 2: the result counts only if the same rules were fully in place before and after the probe.
-        if self._nemesis.rules.links != rules or not (was_written and self._nemesis.is_network_written):
+        if self._nemesis.rules != rules or not (was_written and self._nemesis.is_network_written):
             return Evidence(
                 "unproved",
                 (f"the set of active faults changed while the link from {src} to {dst} was probed",),
             )
+        link = (src, f"port {port} of {dst}" if port else dst)
         combined = judge_link(link, forward, backward, result)
         if combined.verdict != "proved":
             return combined
@@ -353,16 +365,25 @@ class Prover:
 
     async def _probe_traffic(self, probes: ProbeTarget, proof: PendingProof) -> Evidence:
         """Count the packets that a network fault affected, and record the links that carried them."""
-        counts = await probes.probe_met()
-        links = proof.impact.rules.links.keys() - proof.masked
-        if not links:
+        rules = proof.impact.rules
+        counts = Counter(await probes.probe_met()) - Counter(proof.packets_before)
+        if leaks := [meter for meter in counts if meter.leak and (meter.src, meter.dst) in rules.links]:
+            return Evidence(
+                "refuted", tuple(f"{leak.leak} from {leak.src} reached {leak.dst}" for leak in leaks)
+            )
+        meters = [
+            meter for meter in meters_of(rules) if (meter.src, meter.dst, meter.port) not in proof.masked
+        ]
+        if not meters:
             return Evidence("unproved", ("another fault blocked all of its links",))
-        proof.used_links = tuple(
-            link for link in sorted(links) if counts.get(link, 0) > proof.packets_before.get(link, 0)
-        )
-        if packets := sum(counts[link] - proof.packets_before.get(link, 0) for link in proof.used_links):
+        proof.used_links = tuple(sorted({(meter.src, meter.dst) for meter in meters if counts[meter]}))
+        if packets := sum(counts[meter] for meter in meters):
             return Evidence("proved", (f"it affected {packets} packet{'s' * (packets != 1)}",))
-        return Evidence("unproved", ("the system sent nothing on its links",))
+        if spared := sum(counts[meter._replace(effect="")] for meter in meters):
+            return Evidence("unproved", (f"it hit none of the {spared} packets on its links",))
+        return Evidence(
+            "unproved", (f"the system sent nothing on its {'ports' if rules.ports else 'links'}",)
+        )
 
     async def _probe_drift(
         self, probes: ProbeTarget, *, node: str, rule: ClockRule, proof: PendingProof
@@ -492,9 +513,21 @@ def judge_link(link: Link, forward: LinkRule, backward: LinkRule, result: LinkPr
     return NOTHING
 
 
-def _both_ways(rules: Mapping[Link, LinkRule], link: Link) -> tuple[LinkRule, LinkRule]:
-    src, dst = link
-    return rules.get((src, dst), LinkRule()), rules.get((dst, src), LinkRule())
+def meters_of(rules: Ruleset) -> list[Meter]:
+    """Return the counters of the packets that prove one fault, which has these rules."""
+    return [Meter(*flow, rule.random_effect) for flow, rule in rules.flows.items()]
+
+
+def _is_probeable(flow: Flow, rule: LinkRule) -> bool:
+    _, _, port = flow
+    if CLIENTS in flow or rule.random_effect:
+        return False
+    return rule.blocked or not port  # a probe that reached a port of the system would disturb it (rule 1)
+
+
+def _both_ways(rules: Ruleset, flow: Flow) -> tuple[LinkRule, LinkRule]:
+    src, dst, port = flow
+    return rule_of(rules, src, dst, port), rule_of(rules, dst, src, port)
 
 
 def _has_minimum_delay(rule: LinkRule) -> bool:
@@ -510,9 +543,9 @@ def _probe_count(forward: LinkRule, backward: LinkRule) -> int:
     return PROBES_PER_SLOW_LINK
 
 
-def _sample_links(links: Sequence[Link]) -> Sequence[Link]:
-    """Return at most `LINKS_PROBED_MAX` evenly spaced links, including the first and the last."""
-    if len(links) <= LINKS_PROBED_MAX:
-        return links
-    step = (len(links) - 1) / (LINKS_PROBED_MAX - 1)
-    return [links[round(number * step)] for number in range(LINKS_PROBED_MAX)]
+def _sample_flows(flows: Sequence[Flow]) -> Sequence[Flow]:
+    """Return at most `LINKS_PROBED_MAX` evenly spaced flows, including the first and the last."""
+    if len(flows) <= LINKS_PROBED_MAX:
+        return flows
+    step = (len(flows) - 1) / (LINKS_PROBED_MAX - 1)
+    return [flows[round(number * step)] for number in range(LINKS_PROBED_MAX)]

@@ -30,7 +30,7 @@ from splitbrain.nemesis.plan.kinds import FaultKind, kind
 
 Operator = Literal["any", "mix", "phases"]
 DEPTH_MAX = 8  # the deepest nesting of operators
-_TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*(?::[\w.+/%:-]*)?|[(),])\s*")
+_TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*(?::[\w.+/%:=-]*)?|[(),])\s*")
 _REMEDY = "write a kind of fault, or combine kinds with any(...), mix(...) or phases(...)"
 
 

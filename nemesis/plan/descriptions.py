@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.faults import Fault, Partition, name_of
+from splitbrain.nemesis.plan.impacts import on_ports
 
 #: For each direction of a link fault, two phrases: for all links of the nodes, and for only their links to other nodes.
 #: The fault's `is_between` chooses the second.
@@ -180,9 +181,8 @@ def _describe_site(site: Mapping[str, Any], hit: frozenset[str]) -> str:
 def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
     name, hit = name_of(fault), details.get("hit", fault.nodes)
     if isinstance(fault, Partition):
-        return FaultText(
-            _describe_partition(fault, hit, details.get("grudge", {})), "the partition ends", name
-        )
+        injection = _describe_partition(fault, hit, details.get("grudge", {}))
+        return FaultText(f"{injection}{on_ports(fault)}", f"the partition{on_ports(fault)} ends", name)
     # `variant` is the key in `_PHRASES`. It differs from the name for a fault that has several sets of sentences.
     variant, nodes, messages = name, ", ".join(hit), ""
     match fault:
@@ -194,10 +194,13 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
             name = fault.name
         case faults.Degrading() if fault.peers:
             peers = ", ".join(peer for peer in fault.peers if peer not in hit)
-            messages = f"messages {_DIRECTIONS_WITH_PEERS[fault.direction].format(nodes, peers)}"
+            messages = (
+                f"messages{on_ports(fault)} {_DIRECTIONS_WITH_PEERS[fault.direction].format(nodes, peers)}"
+            )
         case faults.Degrading():
             all_links, links_to_others = _DIRECTIONS[fault.direction]
-            messages = f"messages {(links_to_others if fault.is_between else all_links).format(nodes)}"
+            links = links_to_others if fault.is_between else all_links
+            messages = f"messages{on_ports(fault)} {links.format(nodes)}"
     leader = " (the leader)" if fault.aim == "leader" and len(hit) == 1 else ""
     injection, heal = (
         phrase.format(

@@ -29,6 +29,7 @@ Aim = Literal[
 ]
 
 
+PORT_MAX = 65_535
 DAY_MS = 86_400_000
 CENTURY_MS = 36_525 * DAY_MS
 
@@ -77,6 +78,13 @@ def require_nodes(label: str, nodes: Sequence[str]) -> None:
         raise FaultError(f"{label} names no node; list at least one in 'nodes'")
     if len(frozenset(nodes)) != len(nodes):
         raise FaultError(f"{label} names a node twice: {', '.join(nodes)}; list each once")
+
+
+def require_ports(label: str, ports: Iterable[int]) -> None:
+    """Raise `FaultError` unless each value is the number of a port."""
+    for port in ports:
+        if type(port) is not int or not 1 <= port <= PORT_MAX:
+            raise FaultError(f"{label}: the port is {port!r}; it must be a number from 1 to {PORT_MAX}")
 
 
 def require_not_negative(label: str, name: str, value: float) -> None:

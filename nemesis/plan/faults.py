@@ -30,11 +30,13 @@ from splitbrain.nemesis.plan.fault_base import (
     require_nodes,
     require_not_negative,
     require_number,
+    require_ports,
     require_probability,
 )
 from splitbrain.nemesis.plan.fault_base import FaultError as FaultError
 from splitbrain.nemesis.plan.fault_base import name_of as name_of
 from splitbrain.nemesis.target import (
+    CLIENTS,
     HEALTHY_DISK,
     ClockRule,
     CrashPoint,
@@ -98,6 +100,7 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
         grudge: for `custom`, a mapping from each node to the nodes whose messages it drops, as in Jepsen.
         keeps_clients: whether the nodes that serve clients, such as proxies, stay connected to both sides. It has
             no effect if one of those nodes is in the group.
+        ports: if not empty, only the packets from or to these ports are dropped.
     """
 
     topology: Topology
@@ -105,8 +108,10 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
     hearing: Hearing = "none"
     grudge: dict[str, tuple[str, ...]] | None = None
     keeps_clients: bool = False
+    ports: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
+        require_ports("partition", self.ports)
         is_custom, has_grudge = self.topology == "custom", self.grudge is not None
         if is_custom != has_grudge:
             raise FaultError(
@@ -187,6 +192,11 @@ class Degrading(Aimed, frozen=True, kw_only=True):
         """Return the rule to apply to each affected link."""
         raise NotImplementedError
 
+    def _check_ports(self, ports: tuple[int, ...]) -> None:
+        require_ports(name_of(self), ports)
+        if ports and CLIENTS in self.peers:
+            raise FaultError(f"{name_of(self)}: clients use only one port of a node; remove the ports")
+
 
 class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="latency"):
     """A fault that delays each message by `delay_ms` (one way) plus random jitter.
@@ -197,6 +207,7 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
         correlation: the correlation between the jitter of consecutive messages, from 0 to 1.
         resume_ms: on virtual time, some connections that a partition has held up resume up to this long after it
             heals, so that newer connections overtake them. On real time, the kernel's backoff has that effect.
+        ports: if not empty, only the packets from or to these ports are delayed.
     """
 
     delay_ms: float
@@ -204,9 +215,11 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
     distribution: Distribution = "uniform"
     correlation: float = 0.0
     resume_ms: float = 0.0
+    ports: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        self._check_ports(self.ports)
         require_not_negative("latency", "delay_ms", self.delay_ms)
         require_not_negative("latency", "jitter_ms", self.jitter_ms)
         require_not_negative("latency", "resume_ms", self.resume_ms)
@@ -234,12 +247,19 @@ class ProbabilisticLinkFault(Degrading, frozen=True, kw_only=True):
 
 
 class Loss(ProbabilisticLinkFault, frozen=True, kw_only=True, tag_field="fault", tag="loss"):
-    """A fault that drops messages. `correlation` groups the losses into bursts without changing the loss rate."""
+    """A fault that drops messages.
+
+    Attributes:
+        correlation: groups the losses into bursts, without changing the loss rate.
+        ports: if not empty, only the packets from or to these ports are lost.
+    """
 
     correlation: float = 0.0
+    ports: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        self._check_ports(self.ports)
         require_probability("loss", self.correlation, "correlation")
 
     def rule(self) -> LinkRule:
@@ -534,6 +554,11 @@ Fault: TypeAlias = (
     | Stop
 )
 FAULT_TYPES: tuple[type[AnyFault], ...] = get_args(Fault)
+
+
+def ports_of(fault: Fault) -> tuple[int, ...]:
+    """Return the ports to which a fault is limited; none if it is not."""
+    return fault.ports if isinstance(fault, Partition | Latency | Loss) else ()
 
 
 def wants_members(fault: Fault) -> bool:

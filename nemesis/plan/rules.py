@@ -8,9 +8,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
-from splitbrain.nemesis.target import ClockRule, DiskRule, Link, LinkRule, Ruleset
+from splitbrain.nemesis.target import ClockRule, DiskRule, Flow, Link, LinkRule, Ruleset
 
 HEALTHY_LINK = LinkRule()
 
@@ -73,9 +73,26 @@ def probability_of_either(one: float, other: float) -> float:
 
 def compose(rulesets: Iterable[Ruleset]) -> Ruleset:
     """Return one ruleset with the combined effect of all the given ones."""
-    links: dict[Link, LinkRule] = {}
+    flows: dict[Flow, LinkRule] = {}
     for rules in rulesets:
-        for link, rule in rules.links.items():
-            before = links.get(link)
-            links[link] = rule if before is None else combine(before, rule)
-    return Ruleset({link: links[link] for link in sorted(links) if links[link] != HEALTHY_LINK})
+        for flow, rule in rules.flows.items():
+            before = flows.get(flow)
+            flows[flow] = rule if before is None else combine(before, rule)
+    faulty = {flow: flows[flow] for flow in sorted(flows) if flows[flow] != HEALTHY_LINK}
+    return Ruleset(
+        links={(src, dst): rule for (src, dst, port), rule in faulty.items() if not port},
+        ports={(src, dst, port): rule for (src, dst, port), rule in faulty.items() if port},
+    )
+
+
+def rule_of(rules: Ruleset, src: str, dst: str, port: int = 0) -> LinkRule:
+    """Return what happens to the packets of a flow: the faults of its link, together with those of its port."""
+    of_link = rules.links.get((src, dst), HEALTHY_LINK)
+    of_port = rules.ports.get((src, dst, port))
+    return of_link if of_port is None else combine(of_link, of_port)
+
+
+def limited_to(ports: Iterable[int], links: Mapping[Link, LinkRule]) -> Ruleset:
+    """Return the ruleset that applies these rules to these ports; without ports, to the whole links."""
+    flows = {(src, dst, port): rule for port in ports for (src, dst), rule in links.items()}
+    return Ruleset(ports=flows) if flows else Ruleset(links)

@@ -96,19 +96,26 @@ class Layout:
 
 
 def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> FaultKind:
-    """Return a copy of the kind that has the target and the amount in its name, or raise `FaultError`.
+    """Return a copy of the kind that has the target, the amount and the ports in its name, or raise `FaultError`.
 
     `has_failover` means that the system is known to replace a failed leader, so that aiming at the leader is useful.
     """
     kind = _restricted(kind, layout, has_failover=has_failover)
-    fields = amounts.fields_of(kind.name, kind.amount_unit)
+    fields: dict[str, Any] = amounts.fields_of(kind.name, kind.amount_unit)
+    if ports := amounts.ports_in(kind.name):
+        fields["ports"] = ports
     if not fields:
         return kind
 
-    def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
-        return (replace(fault, **fields) for fault in kind.draw(nodes, random))
+    def with_fields(own_draw: DrawFaults) -> DrawFaults:
+        return lambda nodes, random: (replace(fault, **fields) for fault in own_draw(nodes, random))
 
-    return dataclasses.replace(kind, draw=draw)
+    return dataclasses.replace(
+        kind,
+        draw=with_fields(kind.draw),
+        draw_flap=kind.draw_flap and with_fields(kind.draw_flap),
+        storm=kind.storm and kind.storm._replace(draw=with_fields(kind.storm.draw)),
+    )
 
 
 def _restricted(kind: FaultKind, layout: Layout, *, has_failover: bool) -> FaultKind:
@@ -120,6 +127,8 @@ def _restricted(kind: FaultKind, layout: Layout, *, has_failover: bool) -> Fault
     is_built_in = kind.base_name in KINDS and kind.draw is KINDS[kind.base_name].draw
     is_link_fault = is_built_in and kind.base_name in LINK_KINDS
     is_outage = is_built_in and kind.base_name in OUTAGES
+    if peers == (CLIENTS,) and amounts.ports_in(kind.name):
+        raise FaultError(f"fault {kind.name!r}: clients use only one port of a node; remove the ports")
     if peers and not is_link_fault:
         raise FaultError(
             f"fault {kind.name!r} names a link; name one role, or take one of {', '.join(LINK_KINDS)}"

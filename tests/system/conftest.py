@@ -16,6 +16,7 @@ from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError
 from tests.support.external.servers import etcd, mysql, postgresql, replicated_redis, servers, single_redis  # noqa: F401 - fixtures
+from tests.system.ssh_hosts import ssh_hosts  # noqa: F401 - a fixture
 from tests.system.verdicts import Repeated, TestedTooLittle
 
 RUNS_MAX = 3

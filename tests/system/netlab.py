@@ -11,7 +11,7 @@ import pytest
 from splitbrain.nemesis.linux.backend import Backend, parse, probe_script
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from splitbrain.nemesis.linux.network import CommandReach, Network
-from splitbrain.nemesis.target import LinkRule, Ruleset
+from splitbrain.nemesis.target import LinkRule, Meter, Ruleset
 
 NODES = ("n1", "n2", "n3")
 GIVE_UP_S = 0.7
@@ -249,7 +249,7 @@ def run(lab, backend, script):
     async def main():
         network = Network(lab.reach, lab.net.addresses, backend)
         try:
-            await network.open()
+            await network.open(expects_faults=True)
             await script(network)
         finally:
             await network.heal()
@@ -277,11 +277,10 @@ def undisturbed(draw, is_as_asked):
     return sample
 
 
-def counts_as_sent(evidence, sent):
+async def counts_as_sent(network, sent):
     """Whether each link counted the packets of a test; late acknowledgements of old connections may be among them."""
-    return evidence.keys() == sent.keys() and all(
-        0 <= evidence[link] - count <= 4 for link, count in sent.items()
-    )
+    await network.apply(network._rules)
+    return all(0 <= network.met[Meter(*link)] - count <= 4 for link, count in sent.items())
 
 
 def cut(*links):

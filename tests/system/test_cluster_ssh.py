@@ -14,14 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import connect_engine
-from splitbrain.harness.clusters.docker.run_containers import FAULT_CAPABILITIES, RunContainers
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.clusters.ssh import provider as ssh
 from splitbrain.harness.clusters.ssh import watchdog
-from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
+from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
 from splitbrain.harness.clusters.ssh.machines import SshMachines
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError
@@ -29,50 +28,16 @@ from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import PlannedLoad
 from splitbrain.harness.run.recovery import FinalPhase
 from tests.support import payments
+from tests.system.ssh_hosts import NODES, start_hosts
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 from tests.tiers import cases
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
-IMAGE = "splitbrain-test-sshd"
-NODES = ("n1", "n2", "n3")
-
 
 @pytest.fixture(scope="module")
-def hosts(tmp_path_factory, engine):
-    """Three machines; options that name them, and a pool to look around with."""
-    directory = tmp_path_factory.mktemp("ssh")
-    engine.images.build(
-        path=str(Path(__file__).parent / "sshd"), tag=IMAGE, rm=True, buildargs={"BASE": images.node_image()}
-    )
-    box = RunContainers(engine)
-    pool = None
-    try:
-        yield_of = _start(box, directory)
-        pool = Pool({node: parse_host(host) for node, host in yield_of[0].items()}, *yield_of[1])
-        yield yield_of[0], yield_of[1], pool
-    finally:
-        if pool is not None:
-            pool.close()
-        box.remove()
-
-
-def _start(box, directory):
-    key, known = directory / "key", directory / "known_hosts"
-    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
-    addresses = box.make_network(NODES)
-    for node in NODES:
-        box.create(
-            node, IMAGE, ["/usr/sbin/sshd", "-D", "-e"], address=addresses[node], cap_add=FAULT_CAPABILITIES
-        )
-        box.start(node)
-        run_in = box._containers[node].exec_run
-        script = f"echo '{key.with_suffix('.pub').read_text().strip()}' > /home/tester/.ssh/authorized_keys"
-        assert run_in(["sh", "-c", script], user="tester")[0] == 0
-        host_key = run_in(["cat", "/etc/ssh/ssh_host_ed25519_key.pub"])[1].decode().split()[:2]
-        with known.open("a") as file:
-            file.write(f"{addresses[node]} {' '.join(host_key)}\n")
-    return {node: f"tester@{addresses[node]}" for node in NODES}, (str(key), str(known))
+def hosts(ssh_hosts):
+    return ssh_hosts
 
 
 def command(store, hosts, *options, known_hosts=None):
@@ -326,7 +291,7 @@ def test_hosts_whose_tmp_takes_no_programs(hosts, tmp_path, monkeypatch):
         monkeypatch.setattr(kind, "create", partialmethod(kind.create, tmpfs={"/tmp": "rw,noexec"}))
         box = RunContainers(client)
         try:
-            names, keys = _start(box, tmp_path)
+            names, keys = start_hosts(box, tmp_path)
             done = subprocess.run(
                 command(tmp_path, (names, keys, None), "--fault", "clock", "--time-limit", "5", "--rate", "20"),
                 capture_output=True, text=True, check=False, timeout=280,

@@ -59,7 +59,6 @@ class Cluster:
         self.directory = directory
         self.libraries = [shim.build(name, directory) for name in ("clock", "disk")]
         self.processes = {}
-        self.bitten = {}
         self.times_started = dict.fromkeys(NODES, 0)
         for node in NODES:
             (directory / node).mkdir()
@@ -79,8 +78,6 @@ class Cluster:
         return "n2"
 
     async def set_network(self, rules):
-        for link, count in (await self.network.evidence()).items():
-            self.bitten[link] = self.bitten.get(link, 0) + count
         await self.network.apply(rules)
 
     async def kill(self, node):
@@ -174,13 +171,12 @@ def test_a_plan_bites_and_heals(tmp_path):
             assert nemesis.errors == []
             assert len(records) == 2 * len(plan) > 40
             assert await nemesis.heal_all() == ()
-            assert await cluster.network.evidence() == {}
             for node in NODES:
                 before_s = time.time()
                 assert before_s - 0.01 <= cluster.ask(node) <= time.time(), "runs, on time, and can write"
-            print(f"{sum(cluster.bitten.values())} met, {cluster.times_started}")
-            assert sum(cluster.bitten.values()) > 500, "heartbeats that met a sick link"
-            assert set(cluster.bitten) == {(a, b) for a in NODES for b in NODES if a != b}
+            print(f"{sum(cluster.network.met.values())} met, {cluster.times_started}")
+            assert sum(cluster.network.met.values()) > 500, "heartbeats that met a sick link"
+            assert set(cluster.network.met) == {(a, b) for a in NODES for b in NODES if a != b}
             assert sum(cluster.times_started.values()) > 6
         finally:
             await nemesis.heal_all()

@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.nemesis.linux.backend import Backend, choose
-from splitbrain.nemesis.linux.network import Network, NetworkError
-from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
+from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.target import HEALTHY, LinkRule, Meter, Ruleset
 from tests.system.netlab import (
     GIVE_UP_S,
     LISTEN_S,
@@ -82,10 +82,10 @@ def test_a_partition_stops_new_and_open_connections_and_nothing_else(lab, backen
 def test_one_direction_only_and_what_met_it_is_counted(lab, backend):
     async def script(network):
         await network.apply(Ruleset({**cut(("n1", "n2")).links, ("n2", "n3"): LinkRule(delay_ms=1)}))
-        assert counts_as_sent(await network.evidence(), {("n1", "n2"): 0, ("n2", "n3"): 0})
+        assert await counts_as_sent(network, {("n1", "n2"): 0, ("n2", "n3"): 0})
         assert lab.cuts("n1", "n2")
         assert lab.lost("n2", "n3", 5) == 0
-        assert counts_as_sent(await network.evidence(), {("n1", "n2"): 10, ("n2", "n3"): 5})
+        assert await counts_as_sent(network, {("n1", "n2"): 10, ("n2", "n3"): 5})
         assert lab.lost("n2", "n1") == 0
         await network.apply(cut(("n2", "n1")))
         assert lab.lost("n1", "n2") == 0
@@ -250,8 +250,8 @@ def test_a_reset_ends_open_connections_and_no_others(lab, backend):
         with pytest.raises(ConnectionError):
             lab["n1"].ping("open", GIVE_UP_S)
         assert lab["n1"].ping("other", PATIENCE_S) > 0
-        assert (await network.evidence())["n1", "n2"] >= 1
         await network.apply(HEALTHY)
+        assert network.met[Meter("n1", "n2", effect="reset")] >= 1
         with pytest.raises(ConnectionError, match=r"Reset|BrokenPipe"):
             lab["n1"].ping("open", 60)
         assert lab.reaches("n1", "n2")
@@ -376,7 +376,7 @@ def test_the_queue_takes_20_000_packets_a_second(lab):
         print(
             f"sent {rate:.0f}/s, arrived {arrived} of 40000, {used_us:.1f} of {bound_us:.1f} us of CPU time each"
         )
-        assert counts_as_sent(await network.evidence(), {("n1", "n2"): 40_000})
+        assert await counts_as_sent(network, {("n1", "n2"): 40_000})
         assert used_us < bound_us
         assert arrived > 20_000
 
@@ -424,15 +424,12 @@ def test_without_root_as_well():
 
 def test_a_refused_rule_names_node_and_answer(lab):
     async def script(network):
-        backend = Backend("tc", "tc", "netem", {})
         if lab.abilities.can("netem"):
             pytest.skip("this kernel has netem")
         with pytest.raises(NetworkError, match=r"sh on n1 failed: .*Specified qdisc kind is unknown"):
-            await Network(lab.reach, lab.net.addresses, backend).apply(
-                Ruleset({("n1", "n2"): LinkRule(delay_ms=1)})
-            )
+            await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=1)}))
 
-    run(lab, backend_of("tc and nfqueue", lab.abilities), script)
+    run(lab, Backend("tc", "tc", "netem", {}), script)
 
 
 def daemons_in(lab, node):

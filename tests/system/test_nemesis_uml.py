@@ -74,16 +74,17 @@ def failures_in(console):
 
 
 @pytest.mark.parametrize(
-    ("selection", "tests_min"),
+    ("file", "selection", "tests_min"),
     [
-        pytest.param("(netem)and((one_direction)or(latency_is)or(loss_is))", 3, id="main"),
-        pytest.param("netem", 12, id="all", marks=pytest.mark.long),
+        pytest.param("test_network_traffic.py", "netem", 1, id="traffic"),
+        pytest.param(
+            "test_nemesis_network.py", "(netem)and((one_direction)or(latency_is)or(loss_is))", 3, id="main"
+        ),
+        pytest.param("test_nemesis_network.py", "netem", 12, id="all", marks=pytest.mark.long),
     ],
 )
-def test_netem_does_what_the_rules_say(guest, tmp_path, selection, tests_min):
-    console = run_in_guest(
-        guest, tmp_path, "tests/system/test_nemesis_network.py", "-k", selection, "--color=no"
-    )
+def test_netem_does_what_the_rules_say(guest, tmp_path, file, selection, tests_min):
+    console = run_in_guest(guest, tmp_path, f"tests/system/{file}", "-k", selection, "--color=no")
     print(console)
     assert "guest pytest exit code 0" in console, failures_in(console)
     passed = re.search(r"(\d+) passed", console)

@@ -12,9 +12,14 @@ mkdir -p /dev/shm
 for directory in /run /dev/shm; do mount -t tmpfs tmpfs $directory; done
 mkdir -p /dev/shm/modules/lib
 ln -s "$SB_MODULES" /dev/shm/modules/lib/modules
-for module in sch_netem sch_htb cls_u32 veth bridge nfnetlink_queue xt_NFQUEUE nft_compat iptable_mangle; do
+for module in sch_netem sch_htb cls_u32 veth bridge nfnetlink_queue xt_NFQUEUE nft_compat iptable_mangle \
+  ipv6 ip6table_mangle macvlan xt_mac xt_tcpudp af_packet; do
   modprobe -d /dev/shm/modules $module || echo "no module $module"
 done
+# This kernel's nf_tables lacks IP, so it needs the legacy iptables.
+mkdir /run/bin
+for tool in iptables iptables-restore ip6tables ip6tables-restore; do ln -s /usr/sbin/xtables-legacy-multi /run/bin/$tool; done
+PATH=/run/bin:$PATH
 ip link set lo up
 echo "guest kernel $(uname -r)"
 cd "$SB_REPOSITORY" || exit 1

@@ -220,7 +220,9 @@ class Deployed:
         """Return the SDK's object for a node's container."""
         return self._containers[node]
 
-    def fault_network(self, backend: Backend, client_port: int = 0) -> Network:
+    def fault_network(
+        self, backend: Backend, client_port: int = 0, *, has_own_links: bool = False
+    ) -> Network:
         """Return the object that injects network faults among the nodes, through the helpers, with this backend."""
         return Network(
             self._helpers.reach(),
@@ -229,6 +231,7 @@ class Deployed:
             python=self._helpers.python,
             published_ports=self._published_ports,
             client_port=client_port,
+            has_own_links=has_own_links,
         )
 
     def _published_ports(self, node: str) -> list[int]:

@@ -117,7 +117,9 @@ class ComposeMachines(Machines):
         if not await self._can_run_clients_here():
             self._clients = ClientContainer(self._client, self._helpers, self)
             await self._clients.open(self._deployed_nodes.networks)
-        self.network = self._deployed_nodes.fault_network(self.backend, self.service.client_port)
+        self.network = self._deployed_nodes.fault_network(
+            self.backend, self.service.client_port, has_own_links=self._project is not None
+        )
         for node in self._names:
             if await self.state(node) == "down":
                 await self.network.leave(node)
@@ -385,10 +387,10 @@ class ComposeMachines(Machines):
         await self.send_signal(node, signal.SIGCONT)
         self._changes_done += 1
 
-    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+    async def probe_link(self, src: str, dst: str, count: int = 1, port: int = 0) -> LinkProbe:
         """Probe a link. Fail if a kill or start overlapped the probe, since a node then lacks its network rules."""
         done_before = self._changes_done
-        probe = await super().probe_link(src, dst, count)
+        probe = await super().probe_link(src, dst, count, port)
         # The counts are equal only if no change was in progress before the probe, and none has begun since.
         if self._changes_begun != done_before:
             raise NetworkError("a container was killed or started during the probe")

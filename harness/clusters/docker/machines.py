@@ -134,6 +134,7 @@ class DockerMachines(Machines):
             self.backend,
             python=containers.python,
             client_port=self.service.client_port,
+            has_own_links=True,
         )
         if self.service.logs_events and not containers.has_direct_access:
             # The engine may have another kernel.

@@ -95,6 +95,7 @@ class LocalMachines(Machines):
             self._net.addresses,
             self.backend,
             client_port=self.service.client_port,
+            has_own_links=True,
         )
         if self.fuse.is_used:
             await asyncio.gather(*map(self._mount, self._names))

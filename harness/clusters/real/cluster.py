@@ -44,7 +44,8 @@ from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused, unexcused
-from splitbrain.nemesis.target import CustomStep, Link
+from splitbrain.nemesis.plan.faults import Degrading, Partition
+from splitbrain.nemesis.target import CustomStep, Link, Meter
 
 T = TypeVar("T")
 
@@ -155,8 +156,10 @@ class RealCluster(RealTarget, OptionalFeatures):
         if self.machines.network is None:
             await self.monitor.wait_until_ready()
         else:
+            faults = (event.fault for event in self.machines.plan.faults)
+            expects_faults = any(isinstance(fault, Partition | Degrading) for fault in faults)
             steps = [
-                asyncio.ensure_future(self.machines.network.open()),
+                asyncio.ensure_future(self.machines.network.open(expects_faults=expects_faults)),
                 asyncio.ensure_future(self.monitor.wait_until_ready()),
             ]
             try:
@@ -428,6 +431,11 @@ class RealCluster(RealTarget, OptionalFeatures):
         machines = self.machines
         excused = count_excused(self.exits())  # the exits that a fault explains, by kind of fault
         shim_backend = "shim" if "disk" in machines.shim_kinds else None
+        met_by_link = {
+            f"{meter.src}->{meter.dst}": count
+            for meter, count in sorted(machines.packets_met().items())
+            if meter == Meter(meter.src, meter.dst)
+        }
         return {
             "server_version": self._server_version or None,
             "failed_assertions": self.supervisor.assertions.outcomes.broken,
@@ -438,10 +446,8 @@ class RealCluster(RealTarget, OptionalFeatures):
             "network_backend": msgspec.to_builtins(machines.backend),
             "disk_backend": "fuse" if machines.fuse.is_used else shim_backend,
             # A packet has "met" a fault if it was sent on a link that had one.
-            "packets_met_by_faults": self._packets_met.total(),
-            "packets_met_by_link": {
-                f"{src}->{dst}": n for (src, dst), n in sorted(self._packets_met.items())
-            },
+            "packets_met_by_faults": sum(met_by_link.values()),
+            "packets_met_by_link": met_by_link,
             "processes_started": sum(len(node.incarnations) for node in machines.nodes.values()),
             "restarts_by_node": {name: node.restarts for name, node in machines.nodes.items()},
             "nodes_stopped_by_their_disk": excused["disk-error"],

@@ -34,12 +34,14 @@ from splitbrain.harness.systems.base import (
 from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import children, power, programs, tree
 from splitbrain.nemesis.linux.backend import Backend
-from splitbrain.nemesis.linux.network import PROBE_PORT, Network
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.linux.prober import PROBE_PORT
 from splitbrain.nemesis.node_exits import CrashStack
 from splitbrain.nemesis.target import (
     Damage,
     DiskRule,
     LinkProbe,
+    Meter,
     ProcessState,
 )
 
@@ -203,12 +205,16 @@ class Machines(ABC):
     async def dial(self, node: str) -> Connection:
         """Connect to the client port of a node, or raise `OSError`."""
 
-    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+    async def probe_link(self, src: str, dst: str, count: int = 1, port: int = 0) -> LinkProbe:
         """Time connections from the machine of one node to that of another."""
         assert self.network is not None, "the cluster is open"
-        round_trips_ms = await self.network.probe(src, dst, PROBE_PORT, count, PROBE_TIMEOUT_MS)
+        round_trips_ms = await self.network.probe(src, dst, port or PROBE_PORT, count, PROBE_TIMEOUT_MS)
         successful_ms = tuple(time_ms for time_ms in round_trips_ms if time_ms is not None)
         return LinkProbe(count, len(successful_ms), successful_ms)
+
+    def packets_met(self) -> Mapping[Meter, int]:
+        """See `ProbeTarget.probe_met`."""
+        return {} if self.network is None else dict(self.network.met)
 
     async def has_peer_traffic(self, node: str, within_s: float) -> bool | None:
         """Return whether a node has talked to another one within this time; None if that cannot be seen."""

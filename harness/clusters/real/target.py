@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -39,12 +38,12 @@ from splitbrain.nemesis.target import (
     CustomTraits,
     Damage,
     DiskRule,
-    Link,
     LinkProbe,
     Listener,
     MemberAction,
     Members,
     MemberTraits,
+    Meter,
     ProcessState,
     RequestOutcome,
     Ruleset,
@@ -68,8 +67,6 @@ class RealTarget:
         self.monitor = Monitor(machines, self.access, self.supervisor, self.events, loop.now_ns)
         self.operator = Operator(machines, self.access)
         self.roster = Roster(machines, self.access, self.monitor, self.events)
-        # How many packets each link has carried while it had a fault, up to the last `set_network`.
-        self._packets_met: Counter[Link] = Counter()
         # The nodes to kill at their next membership change.
         self._crash_at_membership_change: set[str] = set()
 
@@ -86,11 +83,9 @@ class RealTarget:
     # -- network
 
     async def set_network(self, rules: Ruleset) -> None:
-        self.supervisor.restarts.note_fault("network", is_active=bool(rules.links))
+        self.supervisor.restarts.note_fault("network", is_active=bool(rules.flows))
         if (network := self.machines.network) is not None:
             async with self.machines.network_lock:
-                # Collect the packet counts of the old rules before replacing them.
-                self._packets_met.update(await self._on_all_machines(network.evidence))
                 await self._on_all_machines(functools.partial(network.apply, rules))
 
     async def _on_all_machines(self, call: Callable[[], Awaitable[T]]) -> T:
@@ -105,12 +100,11 @@ class RealTarget:
                     raise
         return await call()
 
-    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
-        return await self.machines.probe_link(src, dst, count)
+    async def probe_link(self, src: str, dst: str, count: int = 1, port: int = 0) -> LinkProbe:
+        return await self.machines.probe_link(src, dst, count, port)
 
-    async def probe_met(self) -> Mapping[Link, int]:
-        """Return how many packets each link has carried while it had a fault."""
-        return dict(self._packets_met)
+    async def probe_met(self) -> Mapping[Meter, int]:
+        return self.machines.packets_met()
 
     # -- processes
 

@@ -29,7 +29,7 @@ from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.systems.base import CommittedRequests, Watch
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.nemesis.node_exits import NodeExit, count_excused
-from splitbrain.nemesis.target import Link, LinkProbe, Listener, Members, ProcessState
+from splitbrain.nemesis.target import LinkProbe, Listener, Members, Meter, ProcessState
 
 READY_TIMEOUT_S = 5.0
 READY_POLL_S = 0.01
@@ -275,9 +275,9 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
 
     # -- probes -----------------------------------------------------------------------------------------------
 
-    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+    async def probe_link(self, src: str, dst: str, count: int = 1, port: int = 0) -> LinkProbe:
         """Send `count` round-trip probes over a link; they take no virtual time."""
-        return self.network.probe(src, dst, count)
+        return self.network.probe(src, dst, count, port)
 
     async def probe_process(self, node: str) -> ProcessState:
         """Return whether the node's process is down, paused or running."""
@@ -295,8 +295,8 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         host = self.hosts[node]
         return dict(host.disk.troubles) | ({"slow": host.waited} if host.waited else {})
 
-    async def probe_met(self) -> Mapping[Link, int]:
-        """Count, for each link, the messages that were sent while it had a fault."""
+    async def probe_met(self) -> Mapping[Meter, int]:
+        """Count the messages that were sent while their link had a fault."""
         return self.network.met
 
     # -- events -----------------------------------------------------------------------------------------------

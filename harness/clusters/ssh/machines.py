@@ -34,6 +34,7 @@ from splitbrain.harness.clusters.real.machines import (
     Machines,
     command_as_node,
 )
+from splitbrain.harness.clusters.ssh import hosts
 from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.config import Config
@@ -85,7 +86,12 @@ class SshMachines(Machines):
         if self.shim_kinds:
             await self.shims.mirror(self.shim_kinds, self._run_in_site)
         self.network = Network(
-            site, self._addresses, self.backend, python="python3", client_port=self.service.client_port
+            site,
+            self._addresses,
+            self.backend,
+            python="python3",
+            client_port=self.service.client_port,
+            open_ports=sorted({hosts.PORT, *(host.port for host in site.pool.hosts.values())}),
         )
         await self.network.open()
         await asyncio.gather(*(launch(node) for node in self._names))

@@ -21,7 +21,7 @@ from pathlib import PurePosixPath
 from splitbrain.harness.clusters.real.machines import LostHost
 from splitbrain.harness.clusters.ssh.connections import Pool
 from splitbrain.harness.errors import SetupError
-from splitbrain.nemesis.linux import nfqueue, tc, tree
+from splitbrain.nemesis.linux import chains, tc, tree
 
 SILENCE_S = 30.0
 BEAT_S = 0.25
@@ -75,7 +75,7 @@ class Watchdog:
         self._beat_lock = threading.Lock()  # one heartbeat at a time, so that an echo is that of the last one
         self._contact_ns = time.monotonic_ns()  # when the last heartbeat that was echoed had been sent
         # The commands that remove the network faults. The watchdog passes them the network device as $1.
-        heal = tc.heal_script("$1") + nfqueue.heal_script()
+        heal = tc.heal_script("$1") + chains.heal_script()
         script = _SCRIPT.format(
             directory=directory,
             address=address,  # the node's IP address, by which the script finds the network device

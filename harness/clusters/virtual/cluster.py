@@ -13,7 +13,6 @@ import functools
 import hashlib
 import platform
 import re
-from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -220,8 +219,6 @@ class VirtualCluster(RealCluster):
         self.machines.site_listener = on_visit
 
     async def set_network(self, rules: Ruleset) -> None:
-        # `links.met` counts the packets that each link has carried while it had a fault.
-        self._packets_met = Counter(self.machines.links.met)
         self.machines.links.set_rules(rules)
         await super().set_network(rules)
 

@@ -67,7 +67,7 @@ from splitbrain.nemesis.linux.tracer import preload_of
 from splitbrain.nemesis.linux.tracer.control import Command
 from splitbrain.nemesis.node_exits import CrashStack
 from splitbrain.nemesis.sites import SiteListener, Visit
-from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
+from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, Meter, ProcessState
 
 #: Each node draws its GOMAXPROCS from these. With 1, Go makes a quarter fewer system calls; 2 gives more interleavings.
 GO_PROCESSORS = ("1", "1", "1", "2")
@@ -279,8 +279,11 @@ class VirtualMachines(Machines):
             self.hosts[CLIENTS].interface, self.hosts[node].interface, self.service.client_port
         )
 
-    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
-        return self.links.probe(src, dst, count)
+    def packets_met(self) -> Mapping[Meter, int]:
+        return self.links.met
+
+    async def probe_link(self, src: str, dst: str, count: int = 1, port: int = 0) -> LinkProbe:
+        return self.links.probe(src, dst, count, port)
 
     # -- processes
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.values import freeze, show
-from splitbrain.harness.record.fault_events import FaultJournal, event_id
+from splitbrain.harness.record.fault_events import FaultJournal, event_id, is_not_injected
 from splitbrain.harness.report.axes import Band
 
 _TEXT_CHARS = 160
@@ -97,7 +97,7 @@ def _actions(lines: Iterable[tuple[Op, int]], journal: FaultJournal) -> list[tup
         else:
             actions.append((op, time_ns / 1e9))
             awaits_second_line = event_id(op.value) is None
-    return actions
+    return [(op, at_s) for op, at_s in actions if not is_not_injected(op.value)]
 
 
 def _effect(op: Op) -> str:

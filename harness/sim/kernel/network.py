@@ -13,6 +13,9 @@ Theory of operation
     with a rate sends one message after another, and drops those that would wait longer than `QUEUE_MAX_US`. After a
     partition a link recovers over `slow_start_ms`, like a connection whose retransmissions have backed off.
 
+    A caller that knows the two `ports` of its traffic passes them. While one of them has a fault, that traffic takes a
+    link of its own, which has the faults of both the port and the whole link.
+
     Clients reach nodes over links of their own, which no fault touches.
 
     Apart from faults, a test can control links by hand (`LinkControl`): a link that it has "cut" is blocked, and one
@@ -22,8 +25,9 @@ Theory of operation
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Protocol
 
 import msgspec
@@ -31,7 +35,8 @@ import msgspec
 from splitbrain.harness.config.seeds import HasRandom, Streams, TimedRandom
 from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
-from splitbrain.nemesis.target import HEALTHY, LinkProbe, LinkRule, Ruleset
+from splitbrain.nemesis.plan.rules import rule_of
+from splitbrain.nemesis.target import HEALTHY, Flow, LinkProbe, LinkRule, Meter, Ruleset, deciding_port
 
 RETRANSMIT_US = 200_000  # Linux's shortest retransmission timeout; it doubles each time
 RETRANSMISSIONS_MAX = 8
@@ -40,6 +45,10 @@ QUEUE_MAX_US = 2_000_000  # a slow link drops messages that would wait longer
 #: With `LinkRule.resume_ms`, the shares of connections that resume late, and that deliver their segments one by one.
 LATE_SHARE, LATE_CLOSED_SHARE, SPREAD_SHARE = 0.4, 0.9, 0.6
 GAP_SHARE_MAX = 0.2  # of `resume_ms`
+
+Ports = tuple[
+    int, ...
+]  # the two ports of a connection or a datagram, in any order; empty if they are unknown
 
 
 class LinkParams(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -73,6 +82,7 @@ class _Link:
     """One direction of one link.
 
     Attributes:
+        flow: the traffic that it carries.
         rule: its current fault, if any.
         own_loss, own_duplicate, own_rate_kbit: its properties without a fault.
         loss, duplicate, rate_kbit: its properties with the current fault; a rate of 0 is unlimited.
@@ -85,13 +95,14 @@ class _Link:
     """
 
     __slots__ = (
-        "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "has_fast_path", "healed_us",
-        "last_jitter", "loss", "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets", "rng", "rule",
-        "src", "was_lost",
+        "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "flow", "has_fast_path",
+        "healed_us", "last_jitter", "loss", "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets",
+        "rng", "rule", "src", "was_lost",
     )  # fmt: skip
 
-    def __init__(self, src: str, dst: str, rng: TimedRandom, params: NetworkParams) -> None:
+    def __init__(self, src: str, dst: str, rng: TimedRandom, params: NetworkParams, port: int = 0) -> None:
         self.src, self.dst, self.rng = src, dst, rng
+        self.flow = (src, dst, port)
         overrides = params.links.get(f"{src}->{dst}", LinkParams())
         self.delay_min_us = params.delay_min_us if overrides.delay_min_us is None else overrides.delay_min_us
         self.delay_mean_us = (
@@ -155,9 +166,11 @@ class SimNetwork:
         self._adds_delays = type(self)._delay_us is not SimNetwork._delay_us  # noqa: SLF001
         self._receivers: dict[str, Callable[[str, Any], None]] = {}
         self._links: dict[tuple[str, str], _Link] = {}
+        self._port_rules: dict[tuple[str, str], dict[int, LinkRule]] = {}
+        self._port_links: dict[Flow, _Link] = {}
         # Copies of links for probes, which must not disturb the real traffic.
         self._probes: dict[str, _Link] = {}
-        self._faulty_sends: dict[tuple[str, str], int] = {}  # see `met`
+        self._met: Counter[tuple[Flow, str]] = Counter()  # by flow and effect
         self.observer: Callable[[str, str, Any], None] | None = None
         self.wire: Wire | None = None
         self.control = LinkControl()
@@ -179,17 +192,46 @@ class SimNetwork:
             link.set_rule(rules.links.get(ends))
             if was_blocked and not self.blocked(*ends) and self._params.slow_start_ms:
                 link.healed_us = self._loop.now_us
+        self._port_rules = {}
+        for (src, dst, port), rule in rules.ports.items():
+            self._port_rules.setdefault((src, dst), {})[port] = rule
+        for flow, link in self._port_links.items():
+            link.set_rule(rule_of(rules, *flow))
 
-    def blocked(self, src: str, dst: str) -> bool:
+    def blocked(self, src: str, dst: str, ports: Ports = ()) -> bool:
         """Whether nothing passes from src to dst now."""
         ends = src, dst
+        if (
+            self._port_rules
+            and (port := self._faulty_port(src, dst, ports))
+            and self._port_rules[ends][port].blocked
+        ):
+            return True
         return ends in self._blocked or ends in self.control.cut
 
-    def drops(self, src: str, dst: str) -> bool:
+    def drops(self, src: str, dst: str, ports: Ports = ()) -> bool:
         """Whether the link blocks a packet that draws no delay, such as an acknowledgement; `met` then counts it."""
-        if (src, dst) in self._blocked:
-            self._faulty_sends[src, dst] = self._faulty_sends.get((src, dst), 0) + 1
-        return self.blocked(src, dst)
+        is_blocked = self.blocked(src, dst, ports)
+        if is_blocked and ((src, dst) in self._blocked or (src, dst) not in self.control.cut):
+            self._count((src, dst, self._faulty_port(src, dst, ports)))
+        return is_blocked
+
+    def _count(self, flow: Flow, effect: str = "") -> None:
+        self._met[flow, effect] += 1
+
+    def _faulty_port(self, src: str, dst: str, ports: Ports) -> int:
+        return deciding_port(self._port_rules.get((src, dst), {}), ports)
+
+    def _link_for(self, src: str, dst: str, ports: Ports) -> _Link:
+        """Return the link that the traffic of these ports takes now."""
+        if not self._port_rules or not (port := self._faulty_port(src, dst, ports)):
+            return self._links.get((src, dst)) or self._link(src, dst)
+        link = self._port_links.get((src, dst, port))
+        if link is None:
+            rng = self.streams.timed_stream(f"network/{src}->{dst}:{port}", self._loop)
+            link = self._port_links[src, dst, port] = _Link(src, dst, rng, self._params, port)
+            link.set_rule(rule_of(self._rules, src, dst, port))
+        return link
 
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
@@ -201,45 +243,62 @@ class SimNetwork:
 
     # -- streams of bytes -------------------------------------------------------------------------------------
 
-    def transit_us(self, src: str, dst: str, size_bytes: int = 0) -> int:
+    def transit_us(self, src: str, dst: str, size_bytes: int = 0, ports: Ports = ()) -> int:
         """Draw the total delay of a segment that is retransmitted until it arrives."""
-        total_us, timeout_us = self.flight_us(src, dst, size_bytes), RETRANSMIT_US
+        total_us, timeout_us = self.flight_us(src, dst, size_bytes, ports), RETRANSMIT_US
         for _ in range(RETRANSMISSIONS_MAX):
-            if not self.loses(src, dst):
+            if not self.loses(src, dst, ports):
                 break
             total_us += timeout_us
             timeout_us *= 2
         return total_us
 
-    def flight_us(self, src: str, dst: str, size_bytes: int = 0) -> int:
+    def flight_us(self, src: str, dst: str, size_bytes: int = 0, ports: Ports = ()) -> int:
         """Draw the delay of a segment that is not lost."""
-        link = self._link(src, dst)
+        link = self._link_for(src, dst, ports)
         total_us = self._delay_us(link)
         if link.rate_kbit:
             total_us += self._queue_us(link, size_bytes + HEADERS_BYTES, None)
         self.sent += 1
         if link.rule is not None:
-            self._faulty_sends[src, dst] = self._faulty_sends.get((src, dst), 0) + 1
+            self._count(link.flow)
+            # The receiver's TCP discards a duplicate, so it is only counted. Its draw must not move the link's own.
+            if link.rule.duplicate and self._duplicate_rng.random() < link.rule.duplicate:
+                self._count(link.flow, "duplicate")
         return total_us
 
-    def launch(self, src: str, dst: str, size_bytes: int = 0) -> tuple[int, bool]:
+    @cached_property
+    def _duplicate_rng(self) -> HasRandom:
+        return self.streams.stream("network/duplicate segments")
+
+    def launch(self, src: str, dst: str, size_bytes: int = 0, ports: Ports = ()) -> tuple[int, bool]:
         """Draw the delay of a segment and whether it is lost."""
         link = self._links.get((src, dst))
-        if link is None or not link.has_fast_path or link.healed_us is not None:
-            return self.flight_us(src, dst, size_bytes), self.loses(src, dst)
+        if link is None or not link.has_fast_path or link.healed_us is not None or self._port_rules:
+            return self.flight_us(src, dst, size_bytes, ports), self.loses(src, dst, ports)
         # The same draws as above, in one call. `delay_us` is the part above the link's minimum.
         delay_us, is_lost = link.rng.flight(link.delay_mean_us, link.loss)
         self.sent += 1
         self.lost += is_lost
         return int(link.delay_min_us + delay_us), is_lost
 
-    def loses(self, src: str, dst: str) -> bool:
+    def loses(self, src: str, dst: str, ports: Ports = ()) -> bool:
         """Draw whether a segment is lost. A partition delays segments, and does not count here."""
-        link = self._link(src, dst)
+        link = self._link_for(src, dst, ports)
         is_blocked = link.rule is not None and link.rule.blocked
-        is_lost = link.rng.random() < (link.own_loss if is_blocked else link.loss)
+        draw = link.rng.random()
+        is_lost = draw < (link.own_loss if is_blocked else link.loss)
+        if is_lost:
+            self._count_loss(link, draw)
         self.lost += is_lost
         return is_lost
+
+    def _count_loss(self, link: _Link, draw: float) -> None:
+        """Count a lost packet if the fault's `loss` explains its random number, and not the link's own."""
+        if link.rule is None or link.rule.blocked:
+            return
+        if 0 <= draw - link.own_loss < link.rule.loss * (1.0 - link.own_loss):
+            self._count(link.flow, "loss")
 
     def resumption(self, src: str, dst: str, *, is_closed: bool) -> tuple[int, int]:
         """Draw how late a connection resumes after a partition, and the gap between its first segments.
@@ -261,7 +320,10 @@ class SimNetwork:
     def resets(self, src: str, dst: str) -> bool:
         """Draw whether the segment that is sent now resets its connection."""
         link = self._link(src, dst)
-        return link.rule is not None and link.rule.reset > 0 and link.rng.random() < link.rule.reset
+        is_reset = link.rule is not None and link.rule.reset > 0 and link.rng.random() < link.rule.reset
+        if is_reset:
+            self._count(link.flow, "reset")
+        return is_reset
 
     # -- messages ---------------------------------------------------------------------------------------------
 
@@ -282,16 +344,27 @@ class SimNetwork:
                 return
         self._send_slow_path(link, message)
 
+    def send_between_ports(self, src: str, dst: str, message: Any, ports: Ports) -> None:
+        """Like `send`, for a datagram with these ports."""
+        if self._port_rules and self._faulty_port(src, dst, ports):
+            self.sent += 1
+            self._send_slow_path(self._link_for(src, dst, ports), message)
+        else:
+            self.send(src, dst, message)
+
     def _send_slow_path(self, link: _Link, message: Any) -> None:
         """Send a message on any link; the fast path of `send` gives the same result on a healthy one."""
         src, dst, random = link.src, link.dst, link.rng.random
-        lost = random() < link.loss
+        draw = random()
+        lost = draw < link.loss
         queued_us = 0
         rule = link.rule
         if rule is not None or link.rate_kbit:
             if rule is not None:
-                self._faulty_sends[src, dst] = self._faulty_sends.get((src, dst), 0) + 1
+                self._count(link.flow)
                 lost = self._is_lost(link, rule, lost=lost)
+                if lost:
+                    self._count_loss(link, draw)
             if link.rate_kbit and not lost:
                 size_bytes = len(msgspec.msgpack.encode(message)) + HEADERS_BYTES
                 queued_us = self._queue_us(link, size_bytes, QUEUE_MAX_US)
@@ -300,8 +373,10 @@ class SimNetwork:
             return
         post = self._loop.post
         post(queued_us + self._delay_us(link), self._arrive, link, message, link.resets)
-        if link.duplicate > 0 and random() < link.duplicate:
+        if link.duplicate > 0 and (draw := random()) < link.duplicate:
             self.duplicated += 1
+            if draw >= link.own_duplicate:
+                self._count(link.flow, "duplicate")
             post(queued_us + self._delay_us(link), self._arrive, link, message, link.resets)
 
     def _is_lost(self, link: _Link, rule: LinkRule, *, lost: bool) -> bool:
@@ -313,6 +388,7 @@ class SimNetwork:
         if rule.reset and not lost and link.rng.random() < rule.reset:
             link.resets += 1  # loses all messages in flight, in both directions
             self._link(link.dst, link.src).resets += 1
+            self._count(link.flow, "reset")
             return True
         return lost
 
@@ -365,13 +441,13 @@ class SimNetwork:
             self.wire.arrived(link.src, link.dst, message)
         self._receivers[link.dst](link.src, message)
 
-    def probe(self, src: str, dst: str, count: int) -> LinkProbe:
+    def probe(self, src: str, dst: str, count: int, port: int = 0) -> LinkProbe:
         """Measure a link with `count` round trips, like ping. All are drawn now, and no virtual time passes."""
-        rtts_us = [self.probe_us(src, dst) for _ in range(count)]
+        rtts_us = [self.probe_us(src, dst, port) for _ in range(count)]
         answered = tuple(rtt_us / 1000 for rtt_us in rtts_us if rtt_us is not None)
         return LinkProbe(count, len(answered), answered)
 
-    def probe_us(self, src: str, dst: str) -> int | None:
+    def probe_us(self, src: str, dst: str, port: int = 0) -> int | None:
         """Return the round-trip time of a probe, or None if it is lost; probes have random streams of their own."""
         total_us = 0
         for ends in ((src, dst), (dst, src)):
@@ -380,7 +456,7 @@ class SimNetwork:
             if link is None:
                 rng = self.streams.timed_stream(f"probe/{name}", self._loop)
                 link = self._probes[name] = _Link(*ends, rng, self._params)
-            link.set_rule(self._rules.links.get(ends))
+            link.set_rule(rule_of(self._rules, *ends, port) if port else self._rules.links.get(ends))
             rule = link.rule
             is_reset = rule is not None and rule.reset > 0 and link.rng.random() < rule.reset
             if is_reset or link.rng.random() < link.loss:
@@ -389,9 +465,12 @@ class SimNetwork:
         return total_us
 
     @property
-    def met(self) -> Mapping[tuple[str, str], int]:
-        """For each link, the number of messages and segments that were sent while it had a fault."""
-        return dict(self._faulty_sends)
+    def met(self) -> Mapping[Meter, int]:
+        """The numbers of messages and segments that were sent while their link or their port had a fault."""
+        met: Counter[Meter] = Counter()
+        for (flow, effect), count in self._met.items():
+            met.update(dict.fromkeys(Meter(*flow, effect).with_link(), count))
+        return met
 
     def _lose(self, link: _Link, message: Any) -> None:
         self.lost += 1

@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.loop import SimLoop, SimTimer
-from splitbrain.harness.sim.kernel.network import RETRANSMIT_US, SimNetwork
+from splitbrain.harness.sim.kernel.network import RETRANSMIT_US, Ports, SimNetwork
 
 RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000  # the backoff on a blocked link
 RETRANSMIT_US_MAX = 120_000_000  # Linux's longest retransmission timeout
@@ -100,12 +100,14 @@ class Pipe:
         *,
         dst: str = "",
         retry_us_max: int = RETRY_US_MAX,
+        ports: Ports = (),
     ) -> None:
         self._world = world
         self._sender = sender
         self._receiver = receiver
         self._src, self.dst = sender.host, dst or receiver.host
         self._retry_us_max = retry_us_max
+        self._ports = ports
         self._queue: deque[_Segment] = deque()
         self._stalled_since_us: int | None = None  # when delivery first failed because the link is blocked
         self._retry_us = RETRY_US_MIN  # the current backoff on a blocked link
@@ -122,7 +124,7 @@ class Pipe:
         if self._src != self.dst:
             if network.may_reset and network.resets(self._src, self.dst):
                 item = _RESET  # the data is lost, and only the receiver sees the reset
-            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)  # draws both at random
+            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes, self._ports)
             if is_lost:
                 flight_us += RETRANSMIT_US
                 retry_us = 2 * RETRANSMIT_US
@@ -222,14 +224,14 @@ class Pipe:
         """Whether the first segment gets through now; if not, schedule a retransmission or the timeout."""
         segment = self._queue[0]
         is_retransmission = self._stalled_since_us is not None
-        if (drops if is_retransmission else blocked)(self._world, self._src, self.dst):
+        if (drops if is_retransmission else blocked)(self._world, self._src, self.dst, self._ports):
             self._stall(now_us)
             return False
         self._stalled_since_us, self._retry_us = None, RETRY_US_MIN
         if is_retransmission and self._resumes_later(now_us):
             return False
         # If the segment was lost, draw whether its retransmission is lost too.
-        if segment.retry_us and self._world.network.loses(self._src, self.dst):
+        if segment.retry_us and self._world.network.loses(self._src, self.dst, self._ports):
             at_us, deadline_us = segment.at_us + segment.retry_us, segment.sent_us + self._sender.timeout_us
             if at_us >= deadline_us:
                 self._give_up_at(max(now_us, deadline_us))
@@ -271,16 +273,16 @@ class Pipe:
         self._sender.reset(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))
 
 
-def blocked(world: Links, src: str, dst: str) -> bool:
+def blocked(world: Links, src: str, dst: str, ports: Ports = ()) -> bool:
     """Whether the link is blocked; a host always reaches itself."""
-    return src != dst and world.network.blocked(src, dst)
+    return src != dst and world.network.blocked(src, dst, ports)
 
 
-def drops(world: Links, src: str, dst: str) -> bool:
+def drops(world: Links, src: str, dst: str, ports: Ports = ()) -> bool:
     """Like `blocked`, for a packet that has not been counted yet: a dropped one is evidence of the fault's effect."""
-    return src != dst and world.network.drops(src, dst)
+    return src != dst and world.network.drops(src, dst, ports)
 
 
-def transit_us(world: Links, src: str, dst: str, size_bytes: int = 0) -> int:
+def transit_us(world: Links, src: str, dst: str, size_bytes: int = 0, ports: Ports = ()) -> int:
     """Draw the delay of a segment, retransmissions included."""
-    return LOCAL_US if src == dst else world.network.transit_us(src, dst, size_bytes)
+    return LOCAL_US if src == dst else world.network.transit_us(src, dst, size_bytes, ports)

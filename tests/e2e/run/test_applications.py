@@ -71,7 +71,7 @@ def test_an_exit_needs_a_restart_policy_and_a_fault_to_be_excused(run, adapter, 
 
 
 def test_a_network_fault_counts_only_if_it_met_traffic(run):
-    idle, used = ("partition:api/api", "latency:api/worker"), ("latency:api/db", "lost-response:api/clients")
+    idle, used = ("partition:api/api", "latency:api/worker"), ("latency:api/db", "reset:api/clients:90%")
     results = run("Declared", "healthy", *OWN, *(f"--fault={name}" for name in (*idle, *used)))
     assert results["valid"] == "unknown"
     assert {event["kind"] for event in results["fault_events"] if event["proof"] == "proved"} == set(used)

@@ -10,7 +10,6 @@ from splitbrain.nemesis.linux.backend import (
     needs,
     parse,
     probe_script,
-    with_only_fields,
 )
 from splitbrain.nemesis.plan.faults import (
     ClockSkew,
@@ -32,20 +31,6 @@ QUEUE = "iptables yes\nnfqueue yes\ndaemon yes\n"
 NO_NETEM = "netem no Error: Specified qdisc kind is unknown.\n"
 SLOW = Latency(aim="one", nodes=("n1",), delay_ms=5)
 CUT = Partition(topology="one", nodes=("n1",))
-
-
-def test_a_kernel_that_refuses_two_duplicating_netems_has_the_queue_duplicate():
-    refused = "duplicate no Error: cannot mix duplicating netems with other netems in tree.\n"
-    assert choose(parse(TREE + "netem yes\nduplicate yes\n" + QUEUE)).duplicates == "netem"
-    backend = choose(parse(TREE + "netem yes\n" + refused + QUEUE))
-    assert (backend.shapes, backend.means("duplicate"), backend.means("loss")) == (
-        "netem",
-        "nfqueue",
-        "netem",
-    )
-    backend = choose(parse(TREE + "netem yes\n" + refused))
-    assert backend.means("duplicate") is None
-    assert "cannot mix duplicating netems" in backend.reason("duplicate")
 
 
 @pytest.mark.parametrize(
@@ -119,12 +104,6 @@ def test_the_probe_script_names_the_python_it_is_given():
     assert "try daemon /opt/python -m splitbrain.nemesis.linux.nfqueue --check" in probe_script("/opt/python")
 
 
-def test_only_some_fields():
-    rules = Ruleset({("a", "b"): LinkRule(blocked=True, loss=0.5), ("b", "a"): LinkRule(delay_ms=5)})
-    assert with_only_fields(rules, lambda _: ["blocked"]) == Ruleset({("a", "b"): LinkRule(blocked=True)})
-    assert with_only_fields(rules, lambda _: ["delay_ms", "loss"]).links[("a", "b")] == LinkRule(loss=0.5)
-
-
 def test_rules_combine():
     one = LinkRule(delay_ms=5, jitter_ms=1, loss=0.5, duplicate=0.5, reorder=0.5, corrupt=0.5, rate_kbit=64)
     other = LinkRule(blocked=True, delay_ms=7, jitter_ms=2, loss=0.5, duplicate=0.5, reorder=0.5, corrupt=0.5)
@@ -148,3 +127,16 @@ def test_composing_names_sick_links_only_in_a_fixed_order():
     assert list(compose([b, a]).links) == [("a", "b"), ("b", "a")]
     assert compose([Ruleset({("a", "b"): LinkRule()})]) == HEALTHY
     assert compose([]) == HEALTHY
+
+
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [
+        (Latency(aim="one", nodes=("n1",), delay_ms=5, jitter_ms=4_400), "more than netem can do"),
+        (Partition(topology="one", nodes=("n1",), ports=(2888,)), "needs 'ports'"),
+    ],
+)
+def test_what_only_the_queue_can_do_is_rejected_without_it(fault, message):
+    check_faults([fault], NODES, choose(parse(TREE + "netem yes\n" + QUEUE)), ["ports"])
+    with pytest.raises(FaultError, match=message):
+        check_faults([fault], NODES, choose(parse(TREE + "netem yes\n")), ["ports"])

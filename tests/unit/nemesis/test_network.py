@@ -5,17 +5,20 @@ import json
 import os
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from splitbrain.nemesis.linux import chains, interfaces
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import CommandReach, Network, NetworkError
+from splitbrain.nemesis.linux.nfqueue import State
 from splitbrain.nemesis.linux.shells import ShellReach
-from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
+from splitbrain.nemesis.target import HEALTHY, LinkRule, Meter, Ruleset
 
 ADDRESSES = {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "10.0.0.3"}
-NETEM = Backend("tc", "tc", "netem", {})
-QUEUE = Backend("tc", "tc", "nfqueue", {})
-IPTABLES = Backend("iptables", None, "nfqueue", {})
+NETEM = Backend("tc", "tc", "netem", {}, "nfqueue")
+QUEUE = Backend("tc", "tc", "nfqueue", {}, "nfqueue")
+IPTABLES = Backend("iptables", None, "nfqueue", {}, "nfqueue")
 CUT = LinkRule(blocked=True)
 SLOW = LinkRule(delay_ms=5)
 
@@ -25,30 +28,33 @@ class Talk:
         self.reach, self.node = reach, node
 
     async def ask(self, line):
-        self.reach.log.append((self.node, "ask", json.loads(line)["peers"]))
-        return self.reach.answers.get(self.node, "ok")
+        if (state := msgspec.json.decode(line, type=State | None)) is not None:
+            self.reach.log.append((self.node, "ask", state))
+        return self.reach.answers.pop(self.node, "{}")
 
     async def close(self):
         self.reach.log.append((self.node, "close", None))
 
 
 class Reached:
-    """Notes what each node is asked for; answers where its device is."""
+    """Notes what each node is asked for; answers what its interfaces are."""
 
     def __init__(self):
         self.log = []
         self.failing = set()
         self.answers = {}
         self.devices = dict.fromkeys(ADDRESSES, "eth0")
+        self.addresses = {node: [address] for node, address in ADDRESSES.items()}
 
     async def run(self, node, argv, stdin=""):
         await asyncio.sleep(0)
         if node in self.failing:
             raise NetworkError(f"{node} is not there")
-        if argv[0] == "ip":
-            assert argv[:-1] == ["ip", "-o", "addr", "show", "to"]
-            return f"2: {self.devices[node]}    inet {argv[-1]}/24 scope global {self.devices[node]}"
-        if argv[0] == "sh":
+        if stdin == interfaces.SCRIPT:
+            addresses = [{"local": address, "prefixlen": 24} for address in self.addresses[node]]
+            device = {"ifname": self.devices[node], "link_type": "ether", "address": f"mac-{node}"}
+            return f"{json.dumps([device | {'addr_info': addresses}])}\n[]\n"
+        if argv[0] == "sh" or "-batch" in argv:
             self.log.append((node, "sh", stdin))
         return "[]" if argv[0] == "tc" else ""
 
@@ -57,6 +63,9 @@ class Reached:
         self.log.append((node, "talk", argv[0]))
         return Talk(self, node)
 
+    def last(self, node, what):
+        return [content for *entry, content in self.log if entry == [node, what]][-1]
+
     def take(self):
         """What was asked since the last time: node to kinds of requests, in order."""
         log, self.log = self.log, []
@@ -64,6 +73,11 @@ class Reached:
         for node, what, _ in log:
             taken.setdefault(node, []).append(what)
         return taken
+
+
+@pytest.fixture(autouse=True)
+def no_polls(monkeypatch):
+    monkeypatch.setattr("splitbrain.nemesis.linux.network.POLL_S", 600)
 
 
 @pytest.fixture
@@ -83,67 +97,71 @@ def rules(**links):
     return Ruleset({(name[:2], name[3:]): rule for name, rule in links.items()})
 
 
-def test_only_nodes_concerned_are_written_and_only_when_something_changed(reach):
-    network = Network(reach, ADDRESSES, NETEM)
+def on_open(reach, backend, script, **options):
+    async def open_quietly(network):
+        await network.open(expects_faults=True)
+        reach.take()
 
+    run(Network(reach, ADDRESSES, backend, **options), open_quietly, script)
+
+
+FROM_N1, OTHER_FROM_N1 = chains.queue_of(0, chains.DIRECT), chains.queue_of(0, chains.OTHER)
+
+
+def test_only_nodes_concerned_are_written_and_only_when_something_changed(reach):
     async def script(network):
         await network.apply(rules(n1_n2=CUT))
-        assert reach.take() == {"n1": ["sh"]}
+        assert reach.last("n2", "ask").chains == {}, "a fault needs no run of iptables"
+        assert reach.take() == {"n1": ["sh"], "n2": ["ask"]}
         await network.apply(rules(n1_n2=CUT))
         assert reach.take() == {}
-        await network.apply(rules(n2_n1=CUT))
-        assert reach.take() == {"n1": ["sh"], "n2": ["sh"]}
-        await network.apply(HEALTHY)
-        assert reach.take() == {"n2": ["sh"]}
-
-    run(network, script)
-
-
-def test_netem_goes_to_the_sender(reach):
-    run(Network(reach, ADDRESSES, NETEM), lambda network: network.apply(rules(n1_n2=SLOW)))
-    ((node, _, script),) = reach.log
-    assert node == "n1"
-    assert "qdisc replace dev eth0 parent 5b:10 handle 1010: netem limit 100000 delay 5ms 0ms" in script
-
-
-def test_the_queue_goes_to_the_receiver_and_tc_knows_nothing_of_it(reach):
-    network = Network(reach, ADDRESSES, QUEUE, python="py")
-
-    async def script(network):
-        await network.apply(rules(n1_n2=LinkRule(delay_ms=5, rate_kbit=64)))
-        assert reach.log[0] == ("n2", "talk", "py") or reach.log[1] == ("n2", "talk", "py")
-        asked = [what for node, kind, what in reach.log if kind == "ask"]
-        assert [list(peers) for peers in asked] == [["10.0.0.1"]]
-        (text,) = [what for node, kind, what in reach.log if kind == "sh"]
-        assert "netem" not in text
-        assert "htb rate 64000bit" in text
-        reach.take()
-        await network.apply(HEALTHY)
-        assert reach.take() == {"n1": ["sh"], "n2": ["ask"]}
-        await network.heal()
-        assert "close" in reach.take()["n2"]
-
-    run(network, script)
-
-
-def test_a_change_asks_for_no_more_than_it_needs(reach):
-    """On hosts by ssh each of these costs a round trip and some processes, and a burst of faults has little time."""
-    network = Network(reach, ADDRESSES, QUEUE)
-
-    async def script(network):
-        await network.open()
-        reach.take()
-        await network.apply(rules(n1_n2=CUT))
-        assert reach.take() == {"n1": ["sh"]}, "the queues had nothing to do, and have nothing"
         await network.apply(rules(n1_n2=CUT, n1_n3=SLOW))
         assert reach.take() == {"n3": ["ask"]}, "tc does the same as before"
         await network.apply(rules(n1_n3=SLOW))
-        assert [text.startswith("tc -batch") for _, what, text in reach.log if what == "sh"] == [True]
-        assert reach.take() == {"n1": ["sh"]}
-        await network.apply(HEALTHY)
-        assert reach.take() == {"n3": ["ask"]}
+        assert reach.last("n1", "sh").startswith("qdisc replace")
+        assert reach.take() == {"n1": ["sh"], "n2": ["ask"]}
 
-    run(network, script)
+    on_open(reach, QUEUE, script)
+
+
+@pytest.mark.parametrize(
+    ("backend", "rule", "of_tc", "of_queue"),
+    [
+        (NETEM, CUT, "5b:10 blackhole", CUT),
+        (IPTABLES, CUT, None, CUT),
+        (NETEM, SLOW, "netem limit 100000 delay 5ms 0ms", None),
+        (NETEM, LinkRule(jitter_ms=4_294), "delay 2147ms 2147ms", None),
+        (NETEM, LinkRule(jitter_ms=4_296), None, LinkRule(jitter_ms=4_296)),
+        (NETEM, LinkRule(delay_ms=5, reset=0.5), "delay 5ms", LinkRule(reset=0.5)),
+        (QUEUE, LinkRule(delay_ms=5, rate_kbit=64), "htb rate 64000bit", SLOW),
+    ],
+)
+def test_the_receiver_does_what_the_sender_cannot(reach, backend, rule, of_tc, of_queue):
+    async def script(network):
+        await network.apply(rules(n1_n2=rule))
+        queues = reach.last("n2", "ask").queues
+        assert queues[OTHER_FROM_N1] == {0: rule}
+        assert queues.get(FROM_N1) == (of_queue and {0: of_queue})
+        if of_tc:
+            assert of_tc in reach.last("n1", "sh")
+        else:
+            assert "n1" not in reach.take()
+
+    on_open(reach, backend, script)
+
+
+@pytest.mark.parametrize("has_own_links", [True, False])
+def test_a_sender_is_known_by_what_only_it_has(reach, has_own_links):
+    reach.addresses["n1"] += ["172.17.0.1", "10.9.0.1"]
+    reach.addresses["n3"] += ["172.17.0.1"]
+    run(
+        Network(reach, ADDRESSES, QUEUE, has_own_links=has_own_links),
+        lambda net: net.open(expects_faults=True),
+    )
+    text = reach.last("n2", "ask").chains["iptables"]
+    assert "-s 10.9.0.1 " in text
+    assert "172.17.0.1" not in text
+    assert ("mac-n1" in text) == has_own_links
 
 
 def test_a_probe_that_is_given_up_holds_nobody_up(reach):
@@ -181,16 +199,10 @@ def test_a_probe_that_is_given_up_holds_nobody_up(reach):
     run(Network(reach, ADDRESSES, NETEM), script)
 
 
-def test_without_tc_links_are_blocked_by_the_receiver(reach):
-    network = Network(reach, ADDRESSES, IPTABLES)
-    run(network, lambda network: network.apply(rules(n1_n2=CUT)))
-    assert reach.take() == {"n2": ["talk", "ask"]}
-
-
-def test_opening_starts_the_queues_ahead(reach):
-    run(Network(reach, ADDRESSES, QUEUE), lambda network: network.open())
+def test_opening_starts_the_queues_only_if_faults_will_come(reach):
+    run(Network(reach, ADDRESSES, QUEUE), lambda network: network.open(expects_faults=True))
     assert reach.take() == {key: ["talk", "ask"] for key in ADDRESSES}
-    run(Network(reach, ADDRESSES, NETEM), lambda network: network.open())
+    run(Network(reach, ADDRESSES, QUEUE), lambda network: network.open())
     assert reach.take() == {}
 
 
@@ -200,7 +212,11 @@ def test_healing_asks_every_node_also_one_that_was_never_touched(reach):
 
 
 def test_healing_removes_what_the_backend_may_have_set_up(reach):
-    for backend, has_tree, has_chain in ((NETEM, True, False), (QUEUE, True, True), (IPTABLES, False, True)):
+    for backend, has_tree, has_chain in (
+        (Backend("tc", "tc", "netem", {}), True, False),
+        (QUEUE, True, True),
+        (IPTABLES, False, True),
+    ):
         run(Network(reach, ADDRESSES, backend), lambda network: network.heal())
         scripts = [what for _, kind, what in reach.log if kind == "sh"]
         assert len(scripts) == 3
@@ -220,116 +236,86 @@ def test_a_node_that_is_gone_is_left_out_and_written_when_it_is_back(reach):
         reach.failing = set()
         reach.devices["n1"] = "eth1"
         await network.refresh("n1")
-        ((node, _, text),) = reach.log
-        assert node == "n1"
-        assert "dev eth1" in text
-
-    run(Network(reach, ADDRESSES, NETEM), script)
-
-
-def test_a_node_started_anew_is_written_although_nothing_changed(reach):
-    async def script(network):
-        await network.apply(rules(n1_n2=CUT, n3_n1=SLOW))
+        assert "dev eth1" in reach.last("n1", "sh")
         assert reach.take() == {"n1": ["talk", "ask", "sh"]}
-        await network.refresh("n1")
-        taken = reach.take()
-        assert taken["n1"].count("sh") == 1
-        assert taken["n1"].count("close") == 1
-        assert taken["n1"].count("talk") == 1
-        assert set(taken) == {"n1"}
 
-    run(Network(reach, ADDRESSES, QUEUE), script)
+    on_open(reach, NETEM, script)
 
 
-def test_after_healing_nothing_is_sick_and_nothing_comes_back(reach):
+def test_after_healing_nothing_comes_back(reach):
     async def script(network):
         await network.apply(rules(n1_n2=CUT))
         await network.heal()
-        assert await network.evidence() == {}
         reach.take()
         await network.refresh("n1")
         assert reach.take() == {}
         await network.apply(rules(n1_n2=CUT))
-        assert reach.take() == {"n1": ["sh"]}
+        assert "blackhole" in reach.last("n1", "sh")
 
-    run(Network(reach, ADDRESSES, NETEM), script)
-
-
-def test_evidence_is_what_both_ends_counted(reach):
-    class Counting(Reached):
-        async def run(self, node, argv, stdin=""):
-            if argv[0] == "tc":
-                assert node == "n1"
-                return '[{"kind": "blackhole", "parent": "5b:10", "drops": 7}, {"kind": "htb"}]'
-            if stdin.startswith("iptables"):
-                assert node == "n3"
-                return "9 99 NFQUEUE 0 -- !lo * 10.0.0.2 0.0.0.0/0\n5 9 DROP 0 -- * * 192.0.2.1 0.0.0.0/0"
-            return await super().run(node, argv, stdin)
-
-    async def script(network):
-        await network.apply(rules(n1_n2=CUT, n2_n3=SLOW))
-        assert await network.evidence() == {("n1", "n2"): 7, ("n2", "n3"): 9}
-        assert await network.evidence() == {("n1", "n2"): 0, ("n2", "n3"): 0}, "since it was last asked"
-
-    run(Network(Counting(), ADDRESSES, QUEUE), script)
+    on_open(reach, NETEM, script)
 
 
-def test_what_a_leaf_met_is_told_once_and_one_with_a_rate_from_when_it_has_one(reach):
+def test_each_packet_is_counted_once_and_a_rate_from_when_it_is_set():
     """Leaves stay while other links change, and a leaf without trouble counts too."""
-    met = {"n2": 0, "n3": 0}
+    leaves = [
+        {"kind": "netem", "handle": "8:", "parent": "5b:10"},
+        {"kind": "pfifo", "handle": "9:", "parent": "5b:11", "packets": 100},
+    ]
 
     class Counting(Reached):
         async def run(self, node, argv, stdin=""):
-            if argv[0] != "tc":
-                return await super().run(node, argv, stdin)
-            assert node == "n1"
-            return (
-                f'[{{"kind": "blackhole", "handle": "8:", "parent": "5b:10", "drops": {met["n2"]}}},'
-                f' {{"kind": "pfifo", "handle": "9:", "parent": "5b:11", "packets": {met["n3"]}}}]'
-            )
+            return json.dumps(leaves) if argv[0] == "tc" else await super().run(node, argv, stdin)
 
     async def script(network):
-        await network.apply(rules(n1_n2=CUT))
-        met.update(n2=7, n3=100)
-        assert await network.evidence() == {("n1", "n2"): 7}
-        await network.apply(rules(n1_n2=CUT, n1_n3=LinkRule(rate_kbit=64)))
-        met.update(n2=9, n3=103)
-        assert await network.evidence() == {("n1", "n2"): 2, ("n1", "n3"): 3}
-        await network.apply(rules(n1_n2=CUT, n1_n3=LinkRule(rate_kbit=128)))
-        met.update(n3=104)
-        assert await network.evidence() == {("n1", "n2"): 0, ("n1", "n3"): 1}
+        lossy = LinkRule(loss=0.1)
+        await network.apply(rules(n1_n2=lossy))
+        leaves[0].update(packets=7)
+        await network.apply(rules(n1_n2=lossy, n1_n3=LinkRule(rate_kbit=64)))
+        assert network.met == {Meter("n1", "n2"): 7}
+        leaves[0].update(drops=2)
+        leaves[1].update(packets=103)
+        reach.answers["n2"] = json.dumps({"counts": [[OTHER_FROM_N1, 0, "", 5]]})
+        await network.apply(HEALTHY)
+        assert network.met == {
+            Meter("n1", "n2"): 14,
+            Meter("n1", "n2", effect="loss"): 2,
+            Meter("n1", "n3"): 3,
+        }
 
-    run(Network(Counting(), ADDRESSES, NETEM), script)
+    reach = Counting()
+    on_open(reach, NETEM, script)
 
 
 def test_a_new_address_is_told_to_all(reach):
     async def script(network):
         await network.apply(rules(n2_n1=CUT))
         reach.take()
+        reach.addresses["n1"] = ["10.0.0.9"]
         await network.refresh("n1", "10.0.0.9")
-        text = [what for node, _, what in reach.log if node == "n2"][-1]
-        assert "dst 10.0.0.9/32" in text
-        assert "10.0.0.1/32" not in text
+        assert "dst 10.0.0.9/32" in reach.last("n2", "sh")
+        assert "10.0.0.1/32" not in reach.last("n2", "sh")
+        assert "-s 10.0.0.9 " in reach.last("n2", "ask").chains["iptables"]
         assert "tc qdisc del dev eth0 root" in next(what for node, _, what in reach.log if node == "n2")
 
-    run(Network(reach, ADDRESSES, NETEM), script)
+    on_open(reach, NETEM, script)
 
 
 def test_one_node_that_fails_does_not_stop_the_others_and_is_written_again(reach):
     async def script(network):
+        ring = rules(n1_n2=CUT, n2_n3=CUT, n3_n1=CUT)
         reach.failing = {"n1", "n3"}
         with pytest.raises(NetworkError, match="n1 is not there; n3 is not there"):
-            await network.apply(rules(n1_n2=CUT, n2_n3=CUT, n3_n1=CUT))
-        assert reach.take() == {"n2": ["sh"]}
+            await network.apply(ring)
+        assert reach.take() == {"n1": ["ask"], "n2": ["ask", "sh"], "n3": ["ask"]}
         reach.failing = {"n1"}
         with pytest.raises(NetworkError, match=r"^n1 is not there$"):
-            await network.apply(rules(n1_n2=CUT, n2_n3=CUT, n3_n1=CUT))
+            await network.apply(ring)
         assert reach.take() == {"n3": ["sh"]}
         with pytest.raises(NetworkError, match="n1"):
             await network.heal()
-        assert reach.take() == {"n2": ["sh"], "n3": ["sh"]}
+        assert reach.take() == {"n1": ["close"], "n2": ["close", "sh"], "n3": ["close", "sh"]}
 
-    run(Network(reach, ADDRESSES, NETEM), script)
+    on_open(reach, NETEM, script)
 
 
 def test_a_queue_that_refuses_is_an_error_and_is_started_anew(reach):
@@ -337,18 +323,17 @@ def test_a_queue_that_refuses_is_an_error_and_is_started_anew(reach):
         reach.answers = {"n2": "error: no iptables"}
         with pytest.raises(NetworkError, match="the packet queue of n2 answered 'error: no iptables'"):
             await network.apply(rules(n1_n2=SLOW))
-        assert reach.take() == {"n2": ["talk", "ask", "close"]}
-        reach.answers = {}
+        assert reach.take() == {"n2": ["ask", "close"]}
         await network.apply(rules(n1_n2=SLOW))
         assert reach.take() == {"n2": ["talk", "ask"]}
 
-    run(Network(reach, ADDRESSES, QUEUE), script)
+    on_open(reach, QUEUE, script)
 
 
 def test_a_node_without_the_address_is_named():
     class NoDevice(Reached):
         async def run(self, node, argv, stdin=""):
-            return ""
+            return "[]\n[]\n"
 
     with pytest.raises(NetworkError, match=r"n1 has no device with the address 10\.0\.0\.1"):
         run(Network(NoDevice(), ADDRESSES, NETEM), lambda network: network.apply(rules(n1_n2=CUT)))
@@ -445,6 +430,6 @@ def test_a_refresh_in_the_middle_of_a_change_neither_loses_it_nor_overlaps_it():
         )
 
     run(Network(slow, ADDRESSES, NETEM), script)
-    last = [stdin for node, what, stdin in slow.log if (node, what) == ("n1", "sh")][-1]
+    last = slow.last("n1", "sh")
     assert "parent 5b:10 pfifo" in last
     assert "parent 5b:11 blackhole" in last

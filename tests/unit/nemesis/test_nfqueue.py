@@ -9,11 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.nemesis.abilities import SHAPING_FIELDS
 from splitbrain.nemesis.linux import nfnetlink, nfqueue, packet
-from splitbrain.nemesis.target import LinkRule, Ruleset
-
-PEERS = {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "10.0.0.3"}
+from splitbrain.nemesis.target import LinkRule
 
 
 def ip_packet(protocol, segment, source="10.0.0.1", to="10.0.0.2", fragment=0):
@@ -30,39 +27,8 @@ def plain_checksum(data):
     return ~total & 0xFFFF
 
 
-def test_a_node_does_what_arrives_there():
-    rules = Ruleset(
-        {
-            ("n1", "n2"): LinkRule(delay_ms=5),
-            ("n2", "n1"): LinkRule(loss=0.5),
-            ("n3", "n2"): LinkRule(blocked=True, delay_ms=5),
-        }
-    )
-    assert nfqueue.state(rules, "n2", PEERS, lambda _: SHAPING_FIELDS).peers == {
-        "10.0.0.1": LinkRule(delay_ms=5)
-    }
-    with_blocked = nfqueue.state(rules, "n2", PEERS, lambda _: (*SHAPING_FIELDS, "blocked")).peers
-    assert with_blocked == {"10.0.0.1": LinkRule(delay_ms=5), "10.0.0.3": LinkRule(blocked=True)}
-    assert nfqueue.state(rules, "n3", PEERS, lambda _: SHAPING_FIELDS).peers == {}
-
-
-def test_only_what_is_done_here_needs_the_queue():
-    """A rate is for tc; a shape of a jitter that there is not does nothing."""
-    for rule in (LinkRule(rate_kbit=64), LinkRule(distribution="normal", delay_correlation=0.5)):
-        assert nfqueue.state(Ruleset({("n1", "n2"): rule}), "n2", PEERS, lambda _: SHAPING_FIELDS).peers == {}
-    for name in ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset"):
-        rules = Ruleset({("n1", "n2"): LinkRule(**{name: 0.5})})
-        assert nfqueue.state(rules, "n2", PEERS, lambda _: (*SHAPING_FIELDS, "reset")).peers
-    assert (
-        nfqueue.state(
-            Ruleset({("n1", "n2"): LinkRule(reset=0.5)}), "n2", PEERS, lambda _: SHAPING_FIELDS
-        ).peers
-        == {}
-    )
-
-
 def test_a_segment_becomes_the_end_of_its_connection():
-    """Head only, RST set, both checksums right, the place in the stream kept; what is no TCP stays as it is."""
+    """Head only, RST set, both checksums right, the place in the stream kept; what is no TCP has no reset."""
     segment = struct.pack(">HHIIBBHHH", 1, 2, 0xAABBCCDD, 7, 5 << 4, 0x18, 100, 0, 0) + b"payload"
     made = packet.as_reset(ip_packet(6, segment))
     assert len(made) == 40 == int.from_bytes(made[2:4], "big")
@@ -71,18 +37,14 @@ def test_a_segment_becomes_the_end_of_its_connection():
     assert plain_checksum(made[:20]) == 0
     assert packet.with_checksum(made) == made
     for other in (ip_packet(17, b"12345678udp"), ip_packet(6, segment, fragment=0x2000), b"", b"short"):
-        assert packet.as_reset(other) == other
+        assert packet.as_reset(other) == b""
 
 
 def test_a_state_goes_over_the_wire():
-    state = nfqueue.State({"10.0.0.1": LinkRule(delay_ms=5, loss=0.25)})
+    state = nfqueue.State({1: {0: LinkRule(delay_ms=5, loss=0.25)}})
     assert msgspec.json.decode(msgspec.json.encode(state), type=nfqueue.State) == state
     with pytest.raises(msgspec.ValidationError, match="unknown field"):
-        msgspec.json.decode('{"peers":{},"peer":1}', type=nfqueue.State)
-
-
-def test_an_empty_chain_is_written_as_well():
-    assert nfqueue.chain({}) == "*mangle\n:SPLITBRAIN - [0:0]\nCOMMIT\n"
+        msgspec.json.decode('{"queues":{},"queue":1}', type=nfqueue.State)
 
 
 @settings(deadline=None)
@@ -118,16 +80,6 @@ def test_a_checksum_of_zero_means_none_in_udp_only(protocol, head, place, writte
     needed = empty[20 + place : 22 + place]
     good = packet.with_checksum(ip_packet(protocol, bytes(head) + needed))
     assert int.from_bytes(good[20 + place : 22 + place], "big") == written
-
-
-def test_what_cannot_be_copied_is_left_alone():
-    assert packet.with_checksum(ip_packet(1, bytes(8))) == b""
-    assert packet.with_checksum(ip_packet(17, bytes(8), fragment=0x2000)) == b""
-    assert packet.with_checksum(ip_packet(17, bytes(8), fragment=5)) == b""
-    assert packet.with_checksum(ip_packet(17, bytes(8), fragment=0x4000)) != b""
-    assert packet.with_checksum(ip_packet(17, bytes(7))) == b""
-    assert packet.with_checksum(b"\x60" + bytes(60)) == b""
-    assert packet.with_checksum(b"") == b""
 
 
 @settings(deadline=None)
@@ -169,9 +121,9 @@ def test_messages_are_taken_apart():
     (kind, start, end), (_, start2, end2) = nfnetlink.messages(buffer, len(first + second))
     assert kind == nfnetlink.MSG_PACKET
     assert nfnetlink.packet(buffer, start) == (0x5B00, 0x01020304)
-    assert nfnetlink.packet_content(buffer, start, end) == b"hello"
+    assert nfnetlink.attribute(buffer, start, end, nfnetlink.ATTR_PAYLOAD) == b"hello"
     assert nfnetlink.packet(buffer, start2) == (0x5B01, 9)
-    assert nfnetlink.packet_content(buffer, start2, end2) == b""
+    assert nfnetlink.attribute(buffer, start2, end2, nfnetlink.ATTR_PAYLOAD) == b""
 
 
 def test_broken_messages_end():
@@ -228,22 +180,29 @@ def clock(monkeypatch):
 
 @pytest.fixture
 def queue(clock):
-    one = nfqueue.Queue.__new__(nfqueue.Queue)
-    one._random, one._rules, one._waiting, one._sequence = Random(1), {}, [], 0
-    one._buffer, one.socket, one._raw_socket = bytearray(1 << 17), Kernel(), None
-    one._bound, one._previous = set(), {}
-    one._bind = lambda number, needs_payload: None
+    one = nfqueue.Queue(Random(1), Kernel())
+    one.address = "10.0.0.2"
+    one._configure = lambda number, attributes: None
     return one
 
 
-def feed(queue, *ids, number=1, payload=b""):
+def datagram(source_port, port):
+    return ip_packet(17, struct.pack(">HH4x", source_port, port))
+
+
+def set_rules(queue, rules):
+    queue.set_rules({number: {0: rule} for number, rule in rules.items()})
+
+
+def feed(queue, *ids, number=1, payload=None):
+    payload = payload or datagram(1, 2)
     queue.socket.waiting += [packet_message(number, packet_id, payload) for packet_id in ids]
     while queue.socket.waiting:
         queue.receive()
 
 
 def test_packets_wait_their_time_in_order(queue, clock):
-    queue.set_rules({1: LinkRule(delay_ms=50)})
+    set_rules(queue, {1: LinkRule(delay_ms=50)})
     feed(queue, 1, 2, 3)
     queue.release(clock.now_s + 0.0499)
     assert queue.socket.verdicts == []
@@ -254,10 +213,10 @@ def test_packets_wait_their_time_in_order(queue, clock):
 
 
 def test_a_lifted_rule_lets_go_at_once_and_only_its_own(queue, clock):
-    queue.set_rules({1: LinkRule(delay_ms=50), 2: LinkRule(delay_ms=10)})
+    set_rules(queue, {1: LinkRule(delay_ms=50), 2: LinkRule(delay_ms=10)})
     feed(queue, 1, 2, number=1)
     feed(queue, 3, number=2)
-    queue.set_rules({2: LinkRule(delay_ms=10)})
+    set_rules(queue, {2: LinkRule(delay_ms=10)})
     queue.release(clock.now_s)
     assert [one[0] for one in queue.socket.verdicts] == [1, 2]
     feed(queue, 4, number=1)
@@ -266,7 +225,7 @@ def test_a_lifted_rule_lets_go_at_once_and_only_its_own(queue, clock):
 
 
 def test_jitter_stays_in_its_bounds(queue, clock):
-    queue.set_rules({1: LinkRule(delay_ms=50, jitter_ms=20)})
+    set_rules(queue, {1: LinkRule(delay_ms=50, jitter_ms=20)})
     feed(queue, *range(500))
     dues = sorted(entry[0] - clock.now_s for entry in queue._waiting)
     assert 0.050 <= dues[0] < 0.052
@@ -274,12 +233,12 @@ def test_jitter_stays_in_its_bounds(queue, clock):
 
 
 def test_loss_drops_and_reordering_overtakes(queue, clock):
-    queue.set_rules({1: LinkRule(loss=0.25)})
+    set_rules(queue, {1: LinkRule(loss=0.25)})
     feed(queue, *range(1000))
     queue.release(clock.now_s)
     decisions = [one[1] for one in queue.socket.verdicts]
     assert 180 < decisions.count(nfnetlink.DROP) < 320
-    queue.set_rules({1: LinkRule(delay_ms=50, reorder=0.25)})
+    set_rules(queue, {1: LinkRule(delay_ms=50, reorder=0.25)})
     feed(queue, *range(1000))
     assert 180 < sum(entry[0] == clock.now_s for entry in queue._waiting) < 320
 
@@ -287,7 +246,7 @@ def test_loss_drops_and_reordering_overtakes(queue, clock):
 def test_copies_go_to_ourselves_with_their_own_delay(queue, clock, monkeypatch):
     raw = Kernel()
     monkeypatch.setattr(nfqueue.socket, "socket", lambda *_: raw)
-    queue.set_rules({1: LinkRule(duplicate=1.0, delay_ms=5)})
+    set_rules(queue, {1: LinkRule(duplicate=1.0, delay_ms=5)})
     feed(queue, 7, payload=ip_packet(17, bytes(8) + b"hi"))
     queue.release(clock.now_s)
     assert raw.verdicts == []
@@ -300,7 +259,7 @@ def test_copies_go_to_ourselves_with_their_own_delay(queue, clock, monkeypatch):
 
 def test_a_damaged_packet_replaces_the_good_one(queue, clock):
     original = ip_packet(17, bytes(8) + b"hello")
-    queue.set_rules({1: LinkRule(corrupt=1.0)})
+    set_rules(queue, {1: LinkRule(corrupt=1.0)})
     feed(queue, 7, payload=original)
     queue.release(clock.now_s)
     ((packet_id, decision, damaged),) = queue.socket.verdicts
@@ -311,7 +270,7 @@ def test_a_damaged_packet_replaces_the_good_one(queue, clock):
 
 def test_many_verdicts_go_in_few_calls(queue, clock):
     calls = []
-    queue.set_rules({1: LinkRule(delay_ms=1)})
+    set_rules(queue, {1: LinkRule(delay_ms=1)})
     feed(queue, *range(500))
     keep, queue.socket.send = queue.socket.send, lambda data: (calls.append(len(data)), keep(data))
     queue.release(clock.now_s + 1)
@@ -320,7 +279,7 @@ def test_many_verdicts_go_in_few_calls(queue, clock):
 
 
 def test_closing_lets_everything_go(queue, clock):
-    queue.set_rules({1: LinkRule(delay_ms=60_000)})
+    set_rules(queue, {1: LinkRule(delay_ms=60_000)})
     feed(queue, 1, 2)
     queue.close()
     assert [one[0] for one in queue.socket.verdicts] == [1, 2]
@@ -329,3 +288,33 @@ def test_closing_lets_everything_go(queue, clock):
 def test_refusals_name_the_remedy():
     assert "CAP_NET_ADMIN" in nfqueue._error_message(1, 1)
     assert "splitbrain doctor --heal" in nfqueue._error_message(1, 16)
+
+
+def test_fragments_and_other_protocols_keep_their_checksums():
+    for other in (
+        ip_packet(1, bytes(8)),
+        ip_packet(17, bytes(8), fragment=0x2000),
+        ip_packet(17, bytes(7)),
+        b"",
+    ):
+        assert packet.with_checksum(other) == other
+
+
+def test_ports_are_found_behind_extension_headers_and_only_in_first_fragments():
+    def ipv6(protocol, rest):
+        return struct.pack(">IHBB32x", 6 << 28, len(rest), protocol, 64) + rest
+
+    ports = struct.pack(">HH4x", 7, 9)
+    assert packet.parse(ipv6(0, bytes([17]) + bytes(7) + ports)).ports == (7, 9)
+    assert packet.parse(ipv6(44, struct.pack(">BxH4x", 17, 1) + ports)).ports == (7, 9)
+    assert packet.parse(ipv6(44, struct.pack(">BxH4x", 17, 8) + ports)).ports == ()
+    assert packet.parse(ip_packet(17, ports, fragment=5)).ports == ()
+    assert packet.parse(ipv6(0, bytes([58]) + bytes(7) + bytes([143, 0, 0, 0]))).is_link_control
+    assert not packet.parse(ipv6(58, bytes([128, 0, 0, 0]))).is_link_control
+
+
+def test_only_the_hits_on_packets_of_the_system_are_counted(queue):
+    queue.set_rules({1: {0: LinkRule(loss=1e-12, reset=1.0), 2888: LinkRule(loss=1.0)}})
+    for ports in ((2888, 40_000), (40_000, 2888), (40_000, 3888), (4, 2888)):
+        feed(queue, 1, payload=datagram(*ports))
+    assert queue.counts == {(1, 2888, ""): 2, (1, 2888, "loss"): 2, (1, 0, ""): 1}

@@ -31,8 +31,8 @@ def leaf_of(rule):
         (LinkRule(jitter_ms=0.5), "netem limit 100000 delay 0.25ms 0.25ms"),
         (LinkRule(loss=0.25), "netem limit 100000 delay 0ms 0ms loss 25%"),
         (
-            LinkRule(delay_ms=1, loss=0.001, duplicate=0.5, reorder=0.125, corrupt=1),
-            "netem limit 100000 delay 1ms 0ms loss 0.1% duplicate 50% reorder 12.5% corrupt 100%",
+            LinkRule(delay_ms=1, loss=0.001, reorder=0.125, corrupt=1),
+            "netem limit 100000 delay 1ms 0ms loss 0.1% reorder 12.5% corrupt 100%",
         ),
     ],
 )
@@ -105,16 +105,12 @@ def test_every_ruleset_writes_the_whole_tree(links, rule):
     assert not re.search(r"nan|inf|e[+-]\d", text), "tc reads plain numbers only"
 
 
-def test_a_device_that_has_the_tree_gets_the_leaves_at_once_and_the_rest_only_if_that_fails():
+def test_a_device_that_has_the_tree_gets_only_what_has_changed():
     rules = Ruleset({("n1", "n2"): LinkRule(blocked=True)})
-    text = tc.change_script(rules, "n1", PEERS, "eth0")
-    assert text.startswith(
-        "tc -batch - 2>/dev/null <<'END' && exit\n" + tc.leaves(rules, "n1", PEERS, "eth0")
+    assert (
+        tc.changed_leaves(HEALTHY, rules, "n1", PEERS, "eth0")
+        == "qdisc replace dev eth0 parent 5b:10 blackhole\n"
     )
-    assert text.endswith(tc.script(rules, "n1", PEERS, "eth0"))
-    assert tc.has_faulty_link(rules, "n1")
-    assert not tc.has_faulty_link(rules, "n2")
-    assert tc.has_faulty_link(Ruleset({("n1", "n2"): LinkRule(rate_kbit=64)}), "n1")
 
 
 def test_a_leaf_that_only_has_a_rate_counts_as_well():
@@ -125,7 +121,9 @@ def test_a_leaf_that_only_has_a_rate_counts_as_well():
         ' {"kind": "pfifo", "handle": "9:", "parent": "5b:11", "packets": 3}]'
     )
     assert tc.parse_packet_counts(said, "n1", PEERS, frozenset()) == {}
-    assert tc.parse_packet_counts(said, "n1", PEERS, tc.rate_limited_peers(rules, "n1")) == {"n2": ("8:", 8)}
+    assert tc.parse_packet_counts(said, "n1", PEERS, tc.rate_limited_peers(rules, "n1")) == {
+        "n2": ("8:", 8, 1)
+    }
 
 
 def test_scripts_touch_only_our_own_root():

@@ -16,6 +16,7 @@ from splitbrain.harness.clusters.virtual.net.internet import Interface
 from splitbrain.harness.clusters.virtual.net.options import Options
 from splitbrain.harness.clusters.virtual.net.sender import Sender
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
+from splitbrain.harness.sim.kernel.network import Ports
 from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, blocked, drops, transit_us
 
 #: The states, numbered as in TCP_INFO. TIME_WAIT is a closed connection that still holds its port.
@@ -59,6 +60,7 @@ class Connection:
 
     local: Address
     remote: Address
+    ports: Ports
     _peer: Connection
     _binding: Binding
 
@@ -90,8 +92,12 @@ class Connection:
     def _bind(self, local: Address, remote: Address) -> None:
         """Set both addresses, each an (IP address, port), and occupy the local port."""
         self.local, self.remote = local, remote
+        self.ports = (local[1], remote[1])
         self._binding = Binding(*local, self.options, remote)
         self.interface.tcp_ports.add(self._binding)
+
+    def _transit_us(self, src: str, dst: str) -> int:
+        return transit_us(self._internet, src, dst, ports=self.ports)
 
     def _time_out_handshake(self) -> None:
         if self.state == SYN_SENT:
@@ -103,7 +109,7 @@ class Connection:
         elif target is self.interface:  # within one host there is no delay
             self._on_syn_response(target, attempt)
         elif self.state == SYN_SENT:
-            self._loop.post(transit_us(self._internet, self.host, target.name), self._on_syn, target, attempt)
+            self._loop.post(self._transit_us(self.host, target.name), self._on_syn, target, attempt)
 
     def _repeat_syn(self, target: Interface, attempt: int) -> None:
         self._loop.post(
@@ -112,15 +118,15 @@ class Connection:
 
     def _on_syn(self, target: Interface, attempt: int) -> None:
         internet = self._internet
-        if blocked(internet, self.host, target.name) or drops(internet, target.name, self.host):
+        if blocked(internet, self.host, target.name, self.ports) or drops(
+            internet, target.name, self.host, self.ports
+        ):
             if retry_us := internet.network.prompt_retry_us:
                 self._loop.post(retry_us, self._send_syn, target, attempt)
             else:
                 self._repeat_syn(target, attempt)
         else:
-            self._loop.post(
-                transit_us(internet, target.name, self.host), self._on_syn_response, target, attempt
-            )
+            self._loop.post(self._transit_us(target.name, self.host), self._on_syn_response, target, attempt)
 
     def _on_syn_response(self, target: Interface, attempt: int) -> None:
         """Complete a round trip of the handshake: connect, be refused, or retry if the listener's backlog is full."""
@@ -250,12 +256,12 @@ class Connection:
         if not self.is_remote:
             self._peer.on_reset()
         else:
-            delay_us = transit_us(self._internet, self.host, self._peer.host)
+            delay_us = self._transit_us(self.host, self._peer.host)
             self._loop.post(max(delay_us, self.sender.flight_left_us() + 1), self._deliver_reset, self.sender)
 
     def _deliver_reset(self, sender: Sender) -> None:
         sender.drop_in_flight()
-        if not blocked(self._internet, self.host, self._peer.host):
+        if not blocked(self._internet, self.host, self._peer.host, self.ports):
             self._peer.on_reset()
 
     def on_reset(self) -> None:
@@ -311,8 +317,8 @@ class Connection:
                 options.keepalive_interval_s * US_PER_S, self._check_idle, sender
             )
             if sender.is_reachable():
-                outbound_us = transit_us(self._internet, self.host, self._peer.host)
-                return_us = transit_us(self._internet, self._peer.host, self.host)
+                outbound_us = self._transit_us(self.host, self._peer.host)
+                return_us = self._transit_us(self._peer.host, self.host)
                 self._loop.post(outbound_us + return_us, self._on_probe_response)
 
     def _has_probed_enough(self, idle_us: int) -> bool:

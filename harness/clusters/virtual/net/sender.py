@@ -18,6 +18,7 @@ from splitbrain.harness.clusters.virtual.net.abi import WRITABLE
 from splitbrain.harness.clusters.virtual.net.internet import Internet
 from splitbrain.harness.clusters.virtual.net.options import Options
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
+from splitbrain.harness.sim.kernel.network import Ports
 from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, RETRY_US_MIN, Pipe, drops
 
 # The defaults of Linux.
@@ -36,6 +37,7 @@ class End(Protocol):
     host: str
     is_remote: bool
     options: Options
+    ports: Ports
 
     def window(self) -> int:
         """Return how many more bytes it can receive."""
@@ -75,7 +77,9 @@ class Sender:
         )
         self._internet, self._loop, self._owner, self._peer = internet, internet.loop, owner, peer
         self._label = f"tcp {server_port}"
-        self._pipe = Pipe(internet, self, self, dst=peer.host, retry_us_max=RETRANSMIT_US_MAX)
+        self._pipe = Pipe(
+            internet, self, self, dst=peer.host, retry_us_max=RETRANSMIT_US_MAX, ports=owner.ports
+        )
         self._capacity = BUFFER_BYTES if owner.is_remote else LOOPBACK_BUFFER_BYTES
         self._in_flight: deque[tuple[int, bytes]] = deque()  # the time of sending, and the data
         # The sizes of the segments that have arrived, but whose acknowledgements have not come back yet.
@@ -214,7 +218,7 @@ class Sender:
         """Acknowledge a segment of `count` bytes that has arrived, unless a partition blocks the way back."""
         self._record(is_lost=False)
         self._pending_acks.append(count)
-        if drops(self._internet, self._peer.host, self.host):
+        if drops(self._internet, self._peer.host, self.host, self._owner.ports):
             self._begin_stall()
         else:
             self.catch_up()
@@ -240,8 +244,8 @@ class Sender:
 
     def is_reachable(self) -> bool:
         """Send a probe, and return whether it gets a response."""
-        here, there = self.host, self._peer.host
-        return not drops(self._internet, here, there) and not drops(self._internet, there, here)
+        here, there, ports = self.host, self._peer.host, self._owner.ports
+        return not drops(self._internet, here, there, ports) and not drops(self._internet, there, here, ports)
 
     def _begin_stall(self) -> None:
         if self._stall_timer is None:

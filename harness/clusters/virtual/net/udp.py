@@ -61,7 +61,8 @@ def _transmit(interface: Interface, dst: str, datagram: Datagram) -> None:
     if dst == interface.name:
         deliver(interface, dst, datagram)
     else:
-        interface.internet.network.send(interface.name, dst, datagram)
+        both_ports = (datagram.source[1], datagram.destination[1])
+        interface.internet.network.send_between_ports(interface.name, dst, datagram, both_ports)
 
 
 class UdpSocket(IpSocket):

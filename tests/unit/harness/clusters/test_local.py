@@ -95,7 +95,7 @@ class Net:
     def __init__(self):
         self.told = []
 
-    async def open(self):
+    async def open(self, *, expects_faults):
         await self._takes_long()
 
     async def prepare_to_probe(self):

@@ -13,7 +13,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import CutShort, Interrupted
 from splitbrain.harness.plan import draw
 from splitbrain.harness.systems.raft.service import RaftService
-from splitbrain.nemesis.target import ClockRule, LinkRule, Ruleset
+from splitbrain.nemesis.target import ClockRule, LinkRule, Meter, Ruleset
 from tests.support.hosts import run_on_hosts
 
 HEAD = """
@@ -216,7 +216,7 @@ def test_a_dropped_reply_counts_as_traffic(run, client):
         machines.loop.call_at(3, lambda: counts.update(machines.links.met))
 
     run("s = create_server(('', 80)); time.sleep(4)", f"{client}; time.sleep(4)", on_open=mute_server)
-    assert list(counts) == [("n1", "n2")]
+    assert list(counts) == [Meter("n1", "n2")]
 
 
 @pytest.mark.integration
