@@ -176,7 +176,9 @@ def test_a_plan_bites_and_heals(tmp_path):
                 assert before_s - 0.01 <= cluster.ask(node) <= time.time(), "runs, on time, and can write"
             print(f"{sum(cluster.network.met.values())} met, {cluster.times_started}")
             assert sum(cluster.network.met.values()) > 500, "heartbeats that met a sick link"
-            assert set(cluster.network.met) == {(a, b) for a in NODES for b in NODES if a != b}
+            assert {meter[:2] for meter in cluster.network.met} == {
+                (a, b) for a in NODES for b in NODES if a != b
+            }
             assert sum(cluster.times_started.values()) > 6
         finally:
             await nemesis.heal_all()

@@ -76,7 +76,7 @@ def failures_in(console):
 @pytest.mark.parametrize(
     ("file", "selection", "tests_min"),
     [
-        pytest.param("test_network_traffic.py", "netem", 1, id="traffic"),
+        pytest.param("test_network_traffic.py", "netem", 1, id="traffic", marks=pytest.mark.long),
         pytest.param(
             "test_nemesis_network.py", "(netem)and((one_direction)or(latency_is)or(loss_is))", 3, id="main"
         ),
