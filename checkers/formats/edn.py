@@ -29,6 +29,7 @@ from splitbrain.checkers.history.values import freeze, number
 _TOKEN = lazy_pattern(
     r"""[\s,]*+(?:;[^\n]*+[\s,]*+)*+     # blanks and comments
         (?: (?P<string>"(?:[^"\\]++|\\.)*+")
+          | (?P<pattern>\#"(?:[^"\\]++|\\.)*+")
           | (?P<open>\#\{|[\[({])
           | (?P<close>[\])}])
           | (?P<discard>\#_)
@@ -36,7 +37,7 @@ _TOKEN = lazy_pattern(
           | (?P<symbolic>\#\#[A-Za-z]+)
           | (?P<tag>\#[A-Za-z][^\s,;"\[\](){}]*)
           | (?P<meta>\^)
-          | (?P<char>\\(?:newline|space|tab|return|u[0-9A-Fa-f]{4}|.))
+          | (?P<char>\\(?:newline|space|tab|return|formfeed|backspace|u[0-9A-Fa-f]{4}|o[0-7]{1,3}|.))
           | (?P<atom>[^\s,;"\[\](){}\\]+)
           | (?P<end>\Z) )""",
     re.VERBOSE | re.DOTALL,
@@ -51,7 +52,14 @@ _HEXADECIMAL = lazy_pattern(r"[-+]?0[xX][0-9A-Fa-f]{1,1000}N?\Z")
 _CONSTANTS: dict[str, Any] = {"nil": None, "true": True, "false": False}
 _CLOSERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "b": "\b", "f": "\f"}
-_CHARACTERS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r"}
+_CHARACTERS = {
+    "newline": "\n",
+    "space": " ",
+    "tab": "\t",
+    "return": "\r",
+    "formfeed": "\f",
+    "backspace": "\b",
+}
 
 
 class EdnError(ValueError):
@@ -97,7 +105,10 @@ def read_members(text: str) -> Iterator[Any]:
 
 
 def read_forms(text: str) -> Iterator[Any]:
-    """Yield the top-level forms.
+    r"""Yield the top-level forms. Clojure's further characters and its patterns are read too.
+
+    >>> list(read_forms(r'[\formfeed \backspace \o101 \o #"a\d\""]'))
+    [['\x0c', '\x08', 'A', 'o', 'a\\d\\"']]
 
     Raises:
         EdnError: the iteration has reached invalid EDN.
@@ -230,10 +241,12 @@ class _Reader:
             return self._collection(token, depth)
         if kind == "string":
             return _unescape(token[1:-1]) if "\\" in token else token[1:-1]
+        if kind == "pattern":  # Clojure's regular expression, whose backslashes are its own
+            return token[2:-1]
         if kind == "char":
             name = token[1:]
-            if len(name) == 5 and name[0] == "u":
-                return chr(int(name[1:], 16))
+            if len(name) > 1 and name[0] in "uo":
+                return chr(int(name[1:], 16 if name[0] == "u" else 8))
             return _CHARACTERS.get(name, name)
         return _atom(token)
 

@@ -46,8 +46,10 @@ _STATEMENT = re.compile(
     r"""(?i)(?:password|identified by) +'([^']+)'|(?:requirepass|masterauth) +([^\s"';]+)"""
 )
 _ASSIGNMENT = re.compile(
-    r"""(?m)^[ \t]*(?:export +)?([\w.-]+) *[=:] *(?:"([^"]*)"|'([^']*)'|(.*?)(?: +#.*)?[ \t]*$)"""
+    r"""(?m)^[ \t]*(?:export +)?([\w.-]+) *[=:] *(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|(.*?)(?: +#.*)?[ \t]*$)"""
 )
+_ESCAPE = re.compile(r'\\([nrt\\"$])')
+_ESCAPES = {"n": "\n", "r": "\r", "t": "\t"}
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*|-----[A-Z ]+-----")
 #: The short flag that takes a password, for the clients that health checks and setup jobs commonly run.
 _PASSWORD_FLAGS = {
@@ -213,7 +215,13 @@ def _project_variables(directory: Path) -> dict[str, str]:
 
 
 def _read_variables(file: Path) -> dict[str, str]:
-    return {name: "".join(values) for name, *values in _ASSIGNMENT.findall(_read(file))}
+    """Read a file such as `.env`, with the escapes that Compose allows in each kind of quotes."""
+    return {
+        name: _ESCAPE.sub(lambda found: _ESCAPES.get(found[1], found[1]), double)
+        + single.replace("\\'", "'")
+        + bare
+        for name, double, single, bare in _ASSIGNMENT.findall(_read(file))
+    }
 
 
 def _read(file: Path) -> str:

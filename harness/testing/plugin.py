@@ -87,6 +87,10 @@ def pytest_runtest_setup(item: Any) -> None:
     )
     # Leave alone the items that have a `setup` of their own, such as the tests of a `unittest.TestCase`.
     if is_simulated and type(item).setup is pytest.Function.setup:
+        if int(pytest.__version__.partition(".")[0]) < 7:
+            raise pytest.UsageError(
+                f"a simulated test needs pytest 7, and this is {pytest.__version__}; upgrade it"
+            )
         from splitbrain.harness.testing.fixtures import PytestFixtures  # noqa: PLC0415 - see rule 1
 
         item.splitbrain_fixtures = PytestFixtures(item)

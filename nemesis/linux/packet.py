@@ -11,7 +11,7 @@
 
 from __future__ import annotations
 
-import socket
+import ipaddress
 import struct
 from typing import NamedTuple
 
@@ -65,7 +65,7 @@ class Headers(NamedTuple):
 
 def address_text(address: bytes) -> str:
     """Return an address as `ip` prints it."""
-    return socket.inet_ntop(socket.AF_INET6 if len(address) == 16 else socket.AF_INET, address)
+    return str(ipaddress.ip_address(bytes(address)))  # PySyncObj replaces `socket.inet_ntop`
 
 
 def parse(packet: bytes) -> Headers | None:

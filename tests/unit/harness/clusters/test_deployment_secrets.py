@@ -3,6 +3,7 @@
 import pytest
 
 from splitbrain.harness.clusters.deployment_secrets import (
+    _read_variables,
     register_container_secrets,
     register_secrets,
     register_unresolved_secrets,
@@ -86,3 +87,12 @@ def test_a_secret_that_is_found_during_a_run_is_masked_in_its_logs(tmp_path):
         masking.register("plumtree")
         (tmp_path / "nodes/api.log").write_text("plumtree")
     assert (tmp_path / "nodes/api.log").read_text() == "********"
+
+
+def test_the_escapes_of_an_env_file(tmp_path):
+    (tmp_path / ".env").write_text(r"""A="ab\"cd\\" # note""" + "\n" + r"B='e\'f\n'" + "\n" + r"C=g\n")
+    assert _read_variables(tmp_path / ".env") == {
+        "A": 'ab"cd\\',
+        "B": "e'f\\n",
+        "C": "g\\n",
+    }
