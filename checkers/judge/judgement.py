@@ -197,23 +197,30 @@ def no_read_succeeded(f: str, errors: str = "") -> str:
 
 
 def _failed_read(history: History) -> str:
-    """Return the name of a read that was attempted, if no read succeeded; otherwise ""."""
+    """Return the name of a read that was attempted after the first update, if none succeeded then; otherwise ""."""
     has_transactions = any(is_transaction(op.value) for op in history.samples)
-    events = history.lines if has_transactions else history.samples
-    attempted_read = ""
-    for op in map(events.__getitem__, range(len(events))):  # iterating would decode all events first
+    if not (has_transactions or history.client_fs() & OBSERVERS):
+        return ""
+    attempted_read, has_succeeded, is_updated = "", False, False
+    for op in map(history.lines.__getitem__, range(len(history))):  # iterating would decode all events first
+        if type(op.process) is not int:
+            continue
         # For each step of a transaction, or else for the one operation: whether it reads.
-        reads = (
-            [step_name(step) in ("r", SCAN) for step in op.value]
-            if is_transaction(op.value)
-            else [op.f in OBSERVERS]
-        )
-        if any(reads) and type(op.process) is int:
-            if op.type == "ok":
+        if is_transaction(op.value):
+            reads = [step_name(step) in ("r", SCAN) for step in op.value]
+        else:
+            reads = [op.f in OBSERVERS]
+        if not is_updated and not all(reads):
+            is_updated = True
+            if has_succeeded:  # those reads have seen only the initial state
+                attempted_read, has_succeeded = "", False
+        if any(reads) and op.type == "ok":
+            if is_updated:
                 return ""
-            if all(reads):
-                attempted_read = op.f if op.f in OBSERVERS else _READING_TRANSACTION
-    return attempted_read
+            has_succeeded = True
+        elif reads and all(reads):
+            attempted_read = op.f if op.f in OBSERVERS else _READING_TRANSACTION
+    return "" if has_succeeded else attempted_read
 
 
 def _failed_query(history: History) -> str:

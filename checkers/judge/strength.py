@@ -37,6 +37,10 @@ NO_READ_COULD_FAIL = (
     "weak pass: no read could have failed, because none saw a recorded write or had to see one; check that updates "
     "succeed, and that clients then read the same keys"
 )
+NO_MONEY_MOVED = (
+    "weak pass: every read of a bank returned the same balances, so no transfer was seen; check that transfers reach "
+    "the database"
+)
 NO_SESSION_ORDER = (
     "weak pass: every session has only one operation, so there was no order to check; give the operations of a client "
     "the same process, or the same client= in a recorder"
@@ -64,6 +68,9 @@ def with_strength(judged: Judgement, history: History) -> Judgement:
     warnings = []
     if any(map(_is_about_sessions, judged.verdicts)) and _has_only_single_operations(history):
         warnings.append(NO_SESSION_ORDER)
+    elif first.checker == "bank":
+        if _has_constant_reads(history):
+            warnings.append(NO_MONEY_MOVED)
     elif counts.total and not counts.saw_write and _is_unconstrained(history, first):
         warnings.append(NO_READ_COULD_FAIL)
     is_built_in = first.model in MODELS and not isinstance(judged.model, UserModel)
@@ -95,6 +102,16 @@ def _has_only_single_operations(history: History) -> bool:
                 return False
             sessions.add(op.process)
     return len(sessions) > 1
+
+
+def _has_constant_reads(history: History) -> bool:
+    first_results: dict[Hashable, Any] = {}  # by key
+    for op in _client_events(history):
+        if (op.type, op.f) == ("ok", "read") and first_results.setdefault(
+            hashable(op.key), op.value
+        ) != op.value:
+            return False
+    return True
 
 
 def _initial_results(f: str, fs: Collection[str], model: str, initial: Any) -> tuple[Any, ...]:

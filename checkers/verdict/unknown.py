@@ -58,9 +58,17 @@ REASONS = {
         "a removed node could not be added back after the faults",
         "correct the error in the message; `splitbrain verify` tests the adapter's methods for members",
     ),
+    "undecodable-value": Reason(
+        "a client could not decode a response, which may have held a damaged value",
+        "decode stored values with `decode_value`, so that they are checked",
+    ),
+    "undeclared-design": Reason(
+        "several nodes led a healthy cluster, and the adapter declares no shards",
+        "fix the election, or add the lines that the message names to the adapter",
+    ),
     "inactive-node": Reason(
         "a node never answered a client, and exchanged no data with its peers",
-        "fix the error that the report quotes, and the replication",
+        "fix the error that the report quotes, and the replication; list a witness in the adapter's `holds_no_data`",
     ),
     "adapter-error": Reason(
         "a programming error in the adapter, such as an `AttributeError`, kept something from being checked",

@@ -95,6 +95,8 @@ def check_long_fork(history: History) -> Verdict:
     _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
     cause = mixed_groups_message if compared else "no group of keys was read twice: there is nothing to check"
+    if not cause and not any(seen for reads in groups.values() for _, seen in reads):
+        cause = "no read saw a write: there is nothing to check"
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
 
 

@@ -17,6 +17,7 @@ from typing import Literal
 
 import msgspec
 
+from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import files
 from splitbrain.harness.record.files import PACKED
@@ -27,6 +28,9 @@ VERSION = 2  # of the index format
 WHY_CHARS_MAX = 200  # the maximum length of `Row.why`
 # The timestamp that begins a run's name.
 _START_TIME = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(?=-|\Z)")
+#: The names that `record.store.create` gives.
+_RUN_NAME = re.compile(r"\d{8}T\d{6}-.+-.+-seed-?\d+(-\d+)?|.+-.+-seed-?\d+-[0-9a-f]{8}")
+_HISTORY_START = b'{"splitbrain":'
 _RUN_FILES = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})  # any of these marks a run directory
 
 State = Literal["valid", "invalid", "unknown", "running", "unfinished", "damaged"]
@@ -116,6 +120,8 @@ def rows(directory: Path, memory: MemoryIndex | None = None) -> list[Row]:
     except OSError as error:
         raise ConfigError(f"store {directory}: {error.strerror}; name another with --store DIR") from None
     for name in names:
+        if not _is_ours(directory, name):
+            continue
         run_dir = f"{directory}/{name}"
         try:
             stamp = _stamp(run_dir)
@@ -134,6 +140,17 @@ def rows(directory: Path, memory: MemoryIndex | None = None) -> list[Row]:
     elif index != cached:
         _save_index(directory, index)
     return sorted((*(row for _, row in index.values()), *incomplete), key=_start_and_name, reverse=True)
+
+
+def _is_ours(directory: Path, name: str) -> bool:
+    """Whether splitbrain has made a folder. A file results.json is no proof, and a user may have renamed a run."""
+    if _RUN_NAME.fullmatch(name):
+        return True
+    try:
+        with open_lines(directory / name / files.HISTORY) as history:
+            return history.read(len(_HISTORY_START)) == _HISTORY_START
+    except (OSError, ValueError):
+        return False
 
 
 def _start_and_name(row: Row) -> tuple[float, str]:

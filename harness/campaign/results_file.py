@@ -19,7 +19,7 @@ from typing import Any, Self
 
 import msgspec
 
-from splitbrain.harness.config import Config, paths
+from splitbrain.harness.config import Config, paths, stored
 from splitbrain.harness.config.choices import Fit
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import short
@@ -170,7 +170,7 @@ def resume(path: Path) -> ResultsFile:
         data = path.read_bytes()
         complete_lines = data[: data.rfind(b"\n") + 1]
         lines = complete_lines.splitlines()
-        header = msgspec.json.decode(lines[0] if lines else b"", type=Header)
+        header = msgspec.json.decode(stored.migrated(lines[0] if lines else b""), type=Header)
         header = msgspec.structs.replace(header, config=paths.located(header.config, path))
         done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
         if len(complete_lines) < len(data):

@@ -99,6 +99,7 @@ class Summary:
     def _caveats(self) -> list[str]:
         return [
             *(self.exercise.busy_machine_notes() if self.valid == "unknown" else ()),
+            *(f"note: in one run, and perhaps more: {caveat}" for caveat in self.exercise.caveats),
             *(f"note: {run}" for run in self.cut_runs),
             *(f"note: {limit}" for limit in self.exercise.disk_limits),
             *(f"warning: {warning}" for warning in self.warnings),

@@ -283,8 +283,8 @@ class Tally:
             yield (
                 "no-success",
                 (
-                    f"in {self.thin} of {seeds} some kind of operation never succeeded, or the system was mostly "
-                    "unavailable; fix the cause that those seeds report"
+                    f"in {self.thin} of {seeds} some kind of operation never succeeded or was never seen, or the "
+                    "system was mostly unavailable; fix the cause that those seeds report"
                 ),
             )
 

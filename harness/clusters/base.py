@@ -125,11 +125,6 @@ class OptionalFeatures(Protocol):
         del node
         return None
 
-    async def had_startup_traffic(self, node: str) -> bool:
-        """Return whether a node is known to have talked to another one since the nodes were started."""
-        del node
-        return False
-
     async def packets_sent(self, node: str) -> int:
         """Return a count that rises whenever a node sends something to a client; always 0 if that cannot be seen."""
         del node
@@ -147,11 +142,6 @@ class OptionalFeatures(Protocol):
     def leader_facts(self) -> dict[str, Any]:
         """Return the facts on who led before any load. They are known once the cluster is open."""
         return {}
-
-    async def is_leading(self, node: str) -> bool:
-        """Return whether the adapter says that a node leads."""
-        del node
-        return False
 
     def announce_waits(self, announce: Callable[[str], object]) -> None:
         """Report what a slow start or recovery is waiting for; call it before `open`."""

@@ -38,6 +38,7 @@ from splitbrain.harness.systems.damaged_values import undecoded_hint
 from splitbrain.harness.systems.key_prefixes import costs_foreign_keys
 from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.harness.systems.wiretap import can_listen_on
+from splitbrain.harness.verdict.design import undeclared_shards
 from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.harness.verdict.participation import check_participation
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
@@ -182,6 +183,8 @@ class Verifier:
             yield await self._check_connect()
             if self._cluster.machines.service.has_leader:
                 yield await self._check_leaders()
+            if self._has_undeclared_failover:
+                yield await self._check_failover()
             return
         without_writes = (self._check_reads, self._check_leaders)
         for check in self._applicable_checks():
@@ -193,6 +196,14 @@ class Verifier:
                     yield Finding(what, "unknown", why)
         if not self._can_write:
             yield Finding("the remaining steps", "unknown", "they need a write that can be read back")
+
+    @property
+    def _has_undeclared_failover(self) -> bool:
+        """Whether a run would have to measure a failover."""
+        machines = self._cluster.machines
+        if self._is_external or not machines.service.has_leader or len(self._cluster.client_nodes) < 2:
+            return False
+        return self._system.failover_s is None and machines.plan.config.failover_s is None
 
     def _applicable_checks(self) -> list[Callable[[Probe], Awaitable[Finding]]]:
         checks: list[Callable[[Probe], Awaitable[Finding]]] = [
@@ -224,7 +235,7 @@ class Verifier:
         machines = self._cluster.machines
         if not machines.service.has_leader:
             checks.remove(self._check_leaders)
-        if len(self._cluster.client_nodes) < 2:
+        if len(self._cluster.nodes) < 2:
             checks.remove(self._check_nodes)
         # The stale-read check does not apply if writes become visible late by design. Nor does it apply to an
         # application (different services, not one replicated database) in which fewer than three nodes serve clients.
@@ -233,6 +244,8 @@ class Verifier:
             checks.append(self._check_convergence)
         elif not self._settle_s and not has_no_quorum and self._system.node_count != 1:
             checks.append(self._check_stale_reads)
+        if self._has_undeclared_failover:
+            checks.append(self._check_failover)
         with_faults = (self._check_late_responses, self._check_convergence, self._check_stale_reads)
         return [check for check in checks if not (self._is_external and check in with_faults)]
 
@@ -393,20 +406,52 @@ class Verifier:
 
     async def _check_leaders(self, _probe: Probe | None = None) -> Finding:
         what, deadline = "`leads` identifies the leader", _now_s() + RETRY_S
-        leading: list[str] = []
-        while not leading and _now_s() < deadline:
-            # A node's status has a term only if the adapter's method `leads` says that the node is leader.
-            statuses = [(node, await self._clients.status(node)) for node in self._cluster.nodes]
-            leading = [node for node, status in statuses if status is not None and status["term"] is not None]
-            await asyncio.sleep(0 if leading else PAUSE_S)
-        if not leading:
+        claims: dict[str, int | None] = {}
+        while not claims and _now_s() < deadline:
+            claims = await self._claims(self._cluster.nodes)
+            await asyncio.sleep(0 if claims else PAUSE_S)
+        if not claims:
             return Finding(what, "unknown", f"no node reported within {RETRY_S:g} s that it is leader")
-        if len(leading) > 1:
+        service, is_leaderless = self._cluster.machines.service, self._cluster.monitor.claims.is_leaderless
+        if missing := undeclared_shards(service, claims, is_leaderless=is_leaderless):
+            return Finding(what, "unknown", missing)
+        if len(claims) > 1:
             why = (
-                f"`leads` reports {', '.join(leading)} as leaders at once; that is correct only for a "
+                f"`leads` reports {', '.join(claims)} as leaders at once; that is correct only for shards, or a "
                 "leaderless system"
             )
             return Finding(what, "skipped", why)
+        return Finding(what, "ok")
+
+    async def _claims(self, nodes: Sequence[str]) -> dict[str, int | None]:
+        """Return those of the nodes that lead, each with its term if it names one."""
+        claims = {}
+        for node in nodes:
+            # A node's status has a term only if the adapter's method `leads` says that the node is leader.
+            status = await self._clients.status(node)
+            if status is not None and status["term"] is not None:
+                claims[node] = None if status["term"] is True else status["term"]
+        return claims
+
+    async def _check_failover(self, _probe: Probe | None = None) -> Finding:
+        """Pause the leader, as the measurement before a run does."""
+        what, cluster = "another node takes over from a paused leader", self._cluster
+        await cluster.recover()
+        leaders = list(await self._claims(cluster.nodes))
+        if len(leaders) != 1:
+            return Finding(what, "skipped", "this needs a single leader")
+        others = [node for node in cluster.nodes if node not in leaders]
+        limit_s = cluster.machines.service.ready_timeout_s
+        deadline = _now_s() + limit_s
+        await cluster.pause(leaders[0])
+        try:
+            while not await self._claims(others):
+                if _now_s() > deadline:
+                    remedy = "if the system has no failover, add `failover_s = 0` to the adapter"
+                    return Finding(what, "unknown", f"none did within {limit_s:g} s; {remedy}")
+                await asyncio.sleep(PAUSE_S)
+        finally:
+            await cluster.resume(leaders[0])
         return Finding(what, "ok")
 
     async def _check_nodes(self, probe: Probe) -> Finding:
@@ -459,15 +504,9 @@ class Verifier:
 
         read = PlannedOp(0, 0, *_on_key(probe.read, key))
         write = PlannedOp(0, 0, *_on_key(probe.write(2), key))
-        evidence = NodeEvidence(
-            cluster,
-            connect,
-            [read, write, *on_other_keys(read)],
-            may_have_shards=not self._system.serves_with_majority,
-        )
+        evidence = NodeEvidence(cluster, connect, [read, write, *on_other_keys(read)])
         has_peer_traffic = {node: await cluster.has_peer_traffic(node) for node in nodes}
-        talked_at_start = [node for node in nodes if await cluster.had_startup_traffic(node)]
-        return await evidence.silent_nodes(has_peer_traffic, answered, talked_at_start)
+        return await evidence.silent_nodes(has_peer_traffic, answered)
 
     async def _check_cas(self, _probe: Probe) -> Finding:
         what = "a cas succeeds only on the expected value"

@@ -397,11 +397,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="the system calls at which earlier seeds injected faults; needed to rerun a seed of a sweep",
         ),
         Setting(
-            "assume_fixed_primary", "--assume-fixed-primary",
-            help="with --failover 0: the verdict is unknown if the nodes hold an election. This is set when no "
-            "failover is declared and none can be measured",
-        ),
-        Setting(
             "stop_after_faults", "--stop-after-faults",
             help="end the load before its time limit, once all faults are over and the system has served for a while",
         ),

@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.record.files import PLAN
@@ -41,7 +39,7 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     if run_dir is not None:
         plan = performed(plans.read(Path(run_dir, PLAN), allow_code=True), Path(run_dir))
         plan = cut.of_run(plan, Path(run_dir))
-    return trials.task_of(replace(trials.moved(plan, cluster_for(saved)), is_detached=True))
+    return trials.task_of(trials.moved(plan, cluster_for(saved)))
 
 
 def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:

@@ -38,7 +38,7 @@ from splitbrain.checkers.verdict.text import one_line, printable, shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.config.paths import from_here
-from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
+from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.record.files import PAGE, STORY, write_atomically
 from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
@@ -86,7 +86,7 @@ def write(night: Night, folder: Path) -> None:
             write_atomically(folder / name, text)
         for campaign in night.campaigns:
             campaign.tally.sites.save(sites_file(folder, campaign))
-        for old in sorted((folder / NIGHTS).glob("*.json"))[:-NIGHTS_MAX]:
+        for old in sorted((folder / NIGHTS).glob("[0-9]*T*-seed*.json"))[:-NIGHTS_MAX]:
             old.unlink(missing_ok=True)
     except OSError as error:
         if night.ended and night.valid != "invalid":  # rule 5
@@ -105,8 +105,15 @@ def prepare(folder: Path) -> None:
     """Remove the previous nightly run's reports, whose JSON stays in `nights/`, and create `runs/`.
 
     Raises:
+        ConfigError: the folder has a file with the name of a report, and no nightly run has written there.
         SetupError: the folder cannot be written.
     """
+    for name in (SUMMARY, JUNIT, VALUES):
+        if (folder / name).exists() and not (folder / NIGHTS).is_dir():
+            raise ConfigError(
+                f"{folder / name} would be replaced, and is not of a nightly run; move it, or name another folder as "
+                "`artifacts` in the settings"
+            )
     try:
         for name in (SUMMARY, JUNIT, VALUES):
             (folder / name).unlink(missing_ok=True)
@@ -522,7 +529,8 @@ def _set_counts(element: ET.Element) -> None:
         ("errors", "error"),
         ("skipped", "skipped"),
     ):
-        element.set(name, str(sum(1 for _ in element.iter(tag))))
+        if (element.tag, name) != ("testsuites", "skipped"):  # which Jenkins's schema junit-10.xsd forbids
+            element.set(name, str(sum(1 for _ in element.iter(tag))))
 
 
 def _xml(text: str) -> str:

@@ -129,7 +129,6 @@ class Suite(msgspec.Struct, frozen=True):
             plan,
             config=config,
             suite_options=tuple(today.system_options),
-            is_detached=config.cluster != today.cluster,
         )
 
 

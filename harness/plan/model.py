@@ -27,6 +27,7 @@ from splitbrain.harness.config import Config, located, paths, validate
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.seeds import Reseed, Streams, fresh_seed, pick
+from splitbrain.harness.config.stored import migrated
 from splitbrain.harness.config.system_profiles import (
     DATABASE,
     FIXED_PRIMARY,
@@ -85,8 +86,6 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             its suite. The other system options were drawn from the seed.
         is_application: whether the system was treated as an application.
         reseed: on virtual time, the moment from which the run draws its random numbers from another seed, or None.
-        is_detached: on the cluster `compose`, whether containers get copies of writable bind mounts, and no published
-            ports or external networks. It is set when splitbrain has chosen that cluster, and not the user.
         profile: for unmodified servers, the name of the system's profile; empty up to release 0.5.0.
         cpu_model: the CPU that virtual nodes see. Up to release 0.5.0 it was empty, which means the real one.
         follows_elections: whether a script of `nemesis.plan.failovers` runs on unmodified servers. Leaders are then
@@ -124,7 +123,6 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     is_application: bool = False
     debugged_node: str | None = None
     reseed: Reseed | None = None
-    is_detached: bool = False
     profile: str = ""
     cpu_model: str = ""
     follows_elections: bool = False
@@ -509,7 +507,7 @@ def read_adapted(path: Path, adapt: Callable[[Plan], Plan], *, allow_code: bool)
     except OSError as error:
         raise ConfigError(f"plan {path}: {error.strerror}; give the directory of a stored run") from None
     try:
-        plan = msgspec.json.decode(data, type=Plan, strict=False)  # not strict, so that 200.0 is a valid int
+        plan = msgspec.json.decode(migrated(data), type=Plan, strict=False)  # so that 200.0 is a valid int
     except msgspec.DecodeError as error:
         reason = documents.with_line(str(error), data) + allowed_values_hint(str(error))
         raise ConfigError(f"plan {path}: {reason}; fix the file or run again") from None

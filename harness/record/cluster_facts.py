@@ -55,7 +55,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     roles: dict[str, str] = {}
     is_leaderless: bool = False
     first_leaders: dict[str, Any] = {}
-    assumes_shards: bool = False
+    has_several_terms: bool = False
     network_backend: dict[str, Any] | None = None
     disk_backend: str | None = None
     messages_sent: int = 0

@@ -229,20 +229,18 @@ class SilentNode(NamedTuple):
 
     Attributes:
         has_peer_traffic: since the cluster was ready; None if it cannot see that.
-        is_replica: it is a copy of a node that serves; not a shard, and not a service of another kind.
+        is_replica: it should hold data; it is no witness, and no service of another kind.
         has_client_role: clients are meant to connect to it.
-        had_startup_traffic: it talked to a peer before the cluster was ready, and not since.
     """
 
     error: str
     has_peer_traffic: bool | None
     is_replica: bool = True
     has_client_role: bool = True
-    had_startup_traffic: bool = False
 
     @property
     def is_dead_replica(self) -> bool:
-        return self.is_replica and self.has_peer_traffic is False and not self.had_startup_traffic
+        return self.is_replica and self.has_peer_traffic is False
 
 
 @dataclass(slots=True)

@@ -86,23 +86,6 @@ def leaderships(events: Iterable[NodeEvent]) -> list[Leadership]:
     return sorted([*ended, *current.values()], key=lambda period: (period.start_s, period.node))
 
 
-def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeEvent]) -> bool:
-    """Return whether an election took place: a new node led, or an initial leader led a higher term.
-
-    `first_leaders` maps each node that led before the load began to its term. A new leader counts only if a second poll
-    confirmed it.
-
-    >>> [has_election({"n1": 3}, [NodeEvent(1, "n1", "leader", {"term": term})]) for term in (3, 4)]
-    [False, True]
-    """
-    return any(
-        (period.term or 0) > (first_leaders[period.node] or 0)
-        if period.node in first_leaders
-        else period.is_confirmed
-        for period in leaderships(events)
-    )
-
-
 def of_simulation(events: Sequence[ClusterEvent]) -> Iterator[NodeEvent]:
     """Convert what simulated nodes reported."""
     for event in events:

@@ -283,8 +283,10 @@ class Replay:
             return "unknown"
         if verdict == "valid" and not self._is_clean:
             return "unknown"
-        is_from_corpus = self.saved is not None and not self.is_run
-        return "valid" if verdict == "unknown" and is_from_corpus and self._is_clean else verdict
+        may_be_small = self.saved is not None and (
+            not self.is_run or self.shown.results.code == "nothing-to-check"
+        )
+        return "valid" if verdict == "unknown" and may_be_small and self._is_clean else verdict
 
     @property
     def _is_clean(self) -> bool:

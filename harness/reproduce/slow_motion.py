@@ -5,7 +5,8 @@ latency is that long, so every other trial passes. Here the plan's times, delays
 system's own timers stay. So the same race outlasts the wait.
 
 Only a built-in check of the history is judged like this: it holds however slow the network is. A system may rightly
-stall or exit under such faults.
+stall or exit under such faults. What the user has stated stays as it is: the length of faults, and a delay such as
+`latency:50ms`.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 from random import Random
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -32,6 +34,13 @@ FACTORS = (4, 8, 16)
 LENGTH_S_MAX = 240.0
 
 
+class Stated(NamedTuple):
+    """Whether the user has said how long faults last, and how long a latency is."""
+
+    length: bool = False
+    latency: bool = False
+
+
 def kinds_of(saved_kinds: Sequence[Kind], suite_kinds: Sequence[Kind], check: str) -> list[Kind]:
     """Return the slow forms of the first of a failure's kinds that varies a saved plan on virtual time."""
     if check != "linearizable" and check not in CHECKERS:
@@ -39,14 +48,17 @@ def kinds_of(saved_kinds: Sequence[Kind], suite_kinds: Sequence[Kind], check: st
     kind = next((kind for kind in saved_kinds if kind.plan and kind.config.cluster_kind.is_traced), None)
     if kind is None or kind.plan is None or not kind.plan.faults or kind.plan.liveness is not None:
         return []
-    if any(_states_strength(other.config) for other in suite_kinds):
-        return []
+    configs = [other.config for other in suite_kinds]
+    stated = Stated(
+        length=any(config.fault_length_s is not None for config in configs),
+        latency=any(_states_delay(name) for config in configs for name in names_in(config.faults)),
+    )
     return [
         Kind(
             f"{kind.name}, {factor} times slower",
             "slow",
             _slow_config(kind.config, factor),
-            partial(_slow_trial, kind, factor),
+            partial(_slow_trial, kind, factor, stated),
             weight=0.0,
         )
         for factor in FACTORS
@@ -54,22 +66,20 @@ def kinds_of(saved_kinds: Sequence[Kind], suite_kinds: Sequence[Kind], check: st
     ]
 
 
-def _states_strength(config: Config) -> bool:
-    """Whether the user has said how long faults last, or how strong one is, as in `latency:50ms`."""
-    has_amount = any(amounts.split(name)[1] for name in names_in(config.faults))
-    return has_amount or config.fault_length_s is not None
+def _states_delay(name: str) -> bool:
+    return amounts.split(name)[1].endswith("s")  # the other amounts are shares
 
 
-def _slow_trial(kind: Kind, factor: int, seed: int, turn: int, rng: Random) -> Task:
-    return trials.task_of(slowed(kind.task(seed, turn, rng).draw(), factor))
+def _slow_trial(kind: Kind, factor: int, stated: Stated, seed: int, turn: int, rng: Random) -> Task:
+    return trials.task_of(slowed(kind.task(seed, turn, rng).draw(), factor, stated))
 
 
-def slowed(plan: Plan, factor: int) -> Plan:
+def slowed(plan: Plan, factor: int, stated: Stated) -> Plan:
     """Return the plan with all its times, delays and timeouts multiplied."""
     return replace(
         plan,
         config=_slow_config(plan.config, factor),
-        faults=tuple(_slow_event(event, factor) for event in plan.faults),
+        faults=tuple(_slow_event(event, factor, stated) for event in plan.faults),
         ops=tuple(replace(op, at_us=factor * op.at_us) for op in plan.ops),
         load_end_ms=plan.load_end_ms and factor * plan.load_end_ms,
     )
@@ -86,18 +96,21 @@ def _slow_config(config: Config, factor: int) -> Config:
     )
 
 
-def _slow_event(event: FaultEvent, factor: int) -> FaultEvent:
+def _slow_event(event: FaultEvent, factor: int, stated: Stated) -> FaultEvent:
     fault = event.fault
-    if isinstance(fault, Latency):
+    if isinstance(fault, Latency) and not stated.latency:
         fault = replace(fault, delay_ms=factor * fault.delay_ms, jitter_ms=factor * fault.jitter_ms)
     elif isinstance(fault, Reorder):
         fault = replace(fault, delay_ms=factor * fault.delay_ms)
     elif isinstance(fault, Disk):
         fault = replace(fault, sync_delay_ms=factor * fault.sync_delay_ms)
+    length_ms = event.stop_ms - event.start_ms
+    if not stated.length:
+        length_ms *= factor
     return replace(
         event,
         fault=fault,
         start_ms=factor * event.start_ms,
-        stop_ms=factor * event.stop_ms,
+        stop_ms=factor * event.start_ms + length_ms,
         when=event.when and replace(event.when, hold_ms=factor * event.when.hold_ms),
     )

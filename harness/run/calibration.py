@@ -11,7 +11,7 @@ If the cluster does not serve again, it is stored as a run, with its history, it
 If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is. But after a fault
 that the runs never inject, the exit of its target is only a warning: a leader may fence itself after a pause. And nodes
 that the runs kill one at a time may need an operator if they were down together, so they are then restarted in turn.
-A cluster that neither fails over nor ever holds an election is assumed to have a fixed primary: its failover time is 0.
+A cluster that does not fail over gets no verdict until its adapter declares that. A spared leader is never paused.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
 
@@ -40,7 +40,7 @@ from splitbrain.harness.config.requirements import waives_failover
 from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, RefusedCall, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
-from splitbrain.harness.plan.model import profile_in
+from splitbrain.harness.plan.model import layout_of, profile_in
 from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, node_events, store
@@ -95,16 +95,18 @@ class Capacity(NamedTuple):
 class Measurement(NamedTuple):
     """The recovery times of a system, and whether all nodes of its healthy cluster claimed to lead.
 
-    `capacity` is None if it was not measured, or if no operation succeeded.
+    `capacity` is None if it was not measured, or if no operation succeeded. If a `spared_leader` led, the failover
+    time is not known.
     """
 
     timing: Timing
     all_lead: bool = False
     capacity: Capacity | None = None
+    spared_leader: str = ""
 
 
 class NoFailoverError(SetupError):
-    """The system stopped serving when its leader was paused, although it holds elections or must fail over."""
+    """The system stopped serving when its leader was paused, and has not declared a fixed primary."""
 
     exit_code = EXIT_UNKNOWN
 
@@ -175,16 +177,16 @@ def measure(  # noqa: PLR0913
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
             if calibration.lacks_failover:
                 raise NoFailoverError(
-                    f"{message}. If the system has no failover, give --failover 0; to test it as one that should "
-                    "fail over, give the expected time, such as --failover 5s"
+                    f"{message}. If the system has no failover, add `failover_s = 0` to the adapter, or give "
+                    "--failover 0; to test it as one that should fail over, give the expected time, such as "
+                    "--failover 5s"
                 )
             log(f"warning: {message}")
         else:
             store.discard(calibration.run_dir)
         if failover_s is not None:
-            return Measurement(
-                Timing(1000 * failover_s, 1000 * restart_s), calibration.all_lead, calibration.capacity
-            )
+            timing = Timing(1000 * failover_s, 1000 * restart_s)
+            return Measurement(timing, calibration.all_lead, calibration.capacity, calibration.spared_leader)
         # Keep the restart time, so that the next cluster is not restarted.
         plan = replace(plan, config=replace(plan.config, restart_s=restart_s))
     raise SetupError(
@@ -215,6 +217,8 @@ class _Calibration:
     ) -> None:
         self.capacity: Capacity | None = None
         self._scope, self._restarts = scope, restarts
+        self._spared = layout_of(plan.config, plan.nodes).spared_nodes()
+        self.spared_leader = ""
         self.killed_unlike_runs: Sequence[str] = ()
         self._paused_unlike_runs: set[str] = set()  # the nodes that it has paused, although no run does
         self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
@@ -387,7 +391,7 @@ class _Calibration:
         """Pause the leader, and return the time until the other nodes serve.
 
         With `settles_first`, give the cluster time to settle beforehand. Return None if the cluster is unhealthy to
-        begin with or does not fail over, and 0 if it has a fixed primary.
+        begin with or does not fail over, and 0 if there is no failover to measure.
         """
         cluster, limit_s = self._cluster, self._limit_s
         with waiting(self._log, "every node to be ready", limit_s):
@@ -404,6 +408,9 @@ class _Calibration:
             return None
         if not (others := [node for node in cluster.client_nodes if node != leader]):
             return 0.0
+        if leader in self._spared:
+            self.spared_leader = leader
+            return 0.0
         paused_ns = cluster.now_ns()
         await self._pause(leader)
         try:
@@ -419,7 +426,7 @@ class _Calibration:
             is_back = await self._served_within(cluster.client_nodes, FIRST_ANSWER_S) is not None
             if is_back and not settles_first:
                 return await self._failover_s(settles_first=True)
-            if not self._expects_failover():
+            if waives_failover(self._plan.config):
                 return 0.0
             self.lacks_failover = True
             self.failure = (
@@ -435,7 +442,7 @@ class _Calibration:
         for _ in range(2):
             await cluster.recover()
             is_serving = await self._served_within(cluster.client_nodes, first_s) is not None
-            if not is_serving or (leader := await cluster.leader()) is None:
+            if not is_serving or (leader := await cluster.leader()) is None or leader in self._spared:
                 return first_s
             others = [node for node in cluster.client_nodes if node != leader]
             await self._pause(leader)
@@ -452,13 +459,6 @@ class _Calibration:
         if leader not in self._scope.paused:
             self._paused_unlike_runs.add(leader)
         await self._cluster.pause(leader)
-
-    def _expects_failover(self) -> bool:
-        """Whether the user requires a failover, or the design implies one and that check is not turned off."""
-        config, design = self._plan.config, self._design
-        is_promised = design.promises_majority and design.is_majority_enough and design.has_one_leader
-        is_implied = is_promised or design.holds_elections(self._cluster.events.recorded())
-        return bool(config.require_failover) or (is_implied and not waives_failover(config))
 
     async def _restart_s(self) -> float:
         """Return the time of the slowest restart.

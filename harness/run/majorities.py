@@ -54,8 +54,8 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
     is_led = has_leader(run.plan.config)
     if is_led and isinstance(run.cluster, PrimariesTarget):
         recovery.last_claims = tuple(await run.cluster.primaries())
-        if run.design.takes_for_shards(recovery.last_claims):
-            return  # with shards, a majority of all nodes may lack some of the data
+        if len(recovery.last_claims) > 1 and not run.design.promises_majority:
+            return  # a majority may lack a shard; the check `declarations` asks whether there are any
 
     voters = recovery.voters or run.plan.nodes
     need_not_serve = {*recovery.damaged, *recovery.removed}

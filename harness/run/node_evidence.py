@@ -7,7 +7,6 @@ and a *shard* only a part of the keys:
     node          talks to peers   a client that connects to it           result
     a follower    yes              is served                              takes part
     a standby     yes              is refused                             is reported
-    a slow copy   at its start     is refused                             is reported
     a shard       no               is served, for some keys               takes part
     a dead copy   no               is refused, or served by another node  is reported, and rules out a pass
     no server     no               finds nothing there                    is reported
@@ -18,9 +17,7 @@ nothing. So a node without peers counts as serving only if it is seen to send pa
 The requests stay out of the history. They may have effects, so a run makes them after its final reads.
 
 A silent node counts as a replica if it has the role of a node that serves, if the adapter starts it for clients, or if
-it has the same image and listens on `port`. The second of only two nodes does not, if `client_roles` leaves it out or
-the driver goes to the leader. With `serves_with_majority = False`, a silent node may be a shard without keys. Traffic
-from before the cluster was ready counts, with a note: a standby may copy at its start, and then once a minute.
+it has the same image and listens on `port`. Only the adapter's `holds_no_data` excuses it.
 """
 
 from __future__ import annotations
@@ -69,20 +66,13 @@ class NodeEvidence:
 
     Args:
         requests: those that the system serves when healthy; at least one. The first is tried first.
-        may_have_shards: the adapter does not promise that any majority of the nodes can serve.
     """
 
-    def __init__(
-        self, cluster: Cluster, connect: Connect, requests: Sequence[PlannedOp], *, may_have_shards: bool
-    ) -> None:
+    def __init__(self, cluster: Cluster, connect: Connect, requests: Sequence[PlannedOp]) -> None:
         self._cluster, self._connect, self._requests = cluster, connect, requests
-        self._may_have_shards = may_have_shards
 
     async def silent_nodes(
-        self,
-        has_peer_traffic: Mapping[str, bool | None],
-        answered: Collection[str],
-        talked_at_start: Collection[str],
+        self, has_peer_traffic: Mapping[str, bool | None], answered: Collection[str]
     ) -> dict[str, SilentNode]:
         """Return the silent nodes, by name. This may send requests.
 
@@ -91,7 +81,6 @@ class NodeEvidence:
         Args:
             has_peer_traffic: for each node; None if the cluster cannot see that.
             answered: the nodes whose clients have already been served, by whichever node.
-            talked_at_start: the nodes that had peer traffic before the cluster was ready.
         """
         client_nodes = self._cluster.client_nodes  # those whose role is to serve clients
         errors: dict[str, str] = {}
@@ -101,23 +90,14 @@ class NodeEvidence:
                 errors[node] = error
 
         serving = [node for node in client_nodes if node not in errors]
-        # Nodes that serve without talking to any peer are no replicas, so they suggest a sharded system.
-        independent = [node for node in serving if has_peer_traffic.get(node) is False]
         silent = {}
         for node, error in errors.items():
-            # A replica is the same kind of server as one that serves, and no shard.
             is_replica = await self._cluster.is_copy_of(node, serving or client_nodes)
-            if is_replica and await self._is_shard(node, independent):
-                is_replica = False
-            if is_replica and await self._is_idle_partner(node, error, serving):
-                is_replica = False
             has_client_role = node in client_nodes
             found = SilentNode(error, has_peer_traffic[node], is_replica, has_client_role)
             # A replica without traffic seems dead. Before it is called so, watch it while updates are made.
             if found.is_dead_replica and serving and await self._try_replication(node, via=serving[0]):
                 found = found._replace(has_peer_traffic=True)
-            if found.is_dead_replica and node in talked_at_start:
-                found = found._replace(had_startup_traffic=True)
             if found.has_client_role or not found.has_peer_traffic:
                 silent[node] = found
         return silent
@@ -133,28 +113,6 @@ class NodeEvidence:
             return ""
         async with self._connect(node) as send:
             return await send(self._requests[0])
-
-    async def _is_shard(self, node: str, independent: Collection[str]) -> bool:
-        """Whether a silent node counts as a shard that owns none of the keys that were tried.
-
-        A dead replica would look the same, so this needs a further sign: the node claims to lead, or several other
-        nodes serve without any peer traffic (`independent`).
-        """
-        if not self._may_have_shards or node not in self._cluster.client_nodes:
-            return False
-        return len(independent) > 1 or await self._cluster.is_leading(node)
-
-    async def _is_idle_partner(self, node: str, error: str, serving: Sequence[str]) -> bool:
-        """Whether a silent node is the second of only two, and the adapter says that all requests go to the first.
-
-        It says so by `client_roles`, or by `leads` together with a driver that goes to the leader. Programs of all
-        releases have this form, with a second node that holds no data. So such a node is only named.
-        """
-        if len(self._cluster.nodes) != 2 or not serving:
-            return False
-        if node not in self._cluster.client_nodes:
-            return True
-        return error == SERVED_ELSEWHERE and await self._cluster.is_leading(serving[0])
 
     async def _try_replication(self, node: str, via: str) -> bool:
         """Send updates to `via`, and return whether `node` sends packets meanwhile, as a live replica would.

@@ -43,7 +43,6 @@ class NodeProbe:
         #: By node, the error of its first failed probe. It is the one to report, since faults may cause later ones.
         self._first_errors: dict[str, str] = {}
         self._has_peer_traffic: dict[str, bool | None] = dict.fromkeys(self._nodes)  # None: not known
-        self._talked_at_start: set[str] = set()
         self._events_seen = 0  # how many events of the run's history have been read
         self._attempts = itertools.count()  # numbers the clients of the probes
 
@@ -105,16 +104,12 @@ class NodeProbe:
         if not self._nodes or not (requests := self._successful_requests()):
             return  # if nothing has succeeded, other checks say so
         self._note_answers()
-        evidence = NodeEvidence(
-            run.cluster, self._client_of, requests, may_have_shards=run.design.denies_majority
-        )
+        evidence = NodeEvidence(run.cluster, self._client_of, requests)
         for attempt in range(LAST_PROBES):
             if attempt:  # a node may still be recovering
                 await asyncio.sleep(PAUSE_S)
             await self._note_traffic(self._nodes)
-            silent = await evidence.silent_nodes(
-                self._has_peer_traffic, self._answered, self._talked_at_start
-            )
+            silent = await evidence.silent_nodes(self._has_peer_traffic, self._answered)
             # Try again only for a node that should hold a copy of the data, but has no peer traffic.
             if not any(node.is_dead_replica for node in silent.values()):
                 break
@@ -156,11 +151,6 @@ class NodeProbe:
             if self._has_peer_traffic[node]:
                 continue
             seen = await self._run.cluster.has_peer_traffic(node)
-            is_first_look = (
-                self._has_peer_traffic[node] is None
-            )  # the kernel soon forgets a closed connection
-            if seen is False and is_first_look and await self._run.cluster.had_startup_traffic(node):
-                self._talked_at_start.add(node)
             if seen is not None:
                 self._has_peer_traffic[node] = seen
 

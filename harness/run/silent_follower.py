@@ -35,6 +35,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, store
@@ -137,8 +138,9 @@ class _Measurement:
         try:
             await asyncio.sleep(SETTLE_S)
             leader = await self._leader()
+            spared = layout_of(self._config, cluster.nodes).spared_nodes()
             for node in cluster.nodes:
-                if node == leader:
+                if node == leader or node in spared:
                     continue
                 if await self._write_s(RETURN_S) is None:  # the cluster is unwell without a fault
                     return 0.0

@@ -6,7 +6,7 @@ A `Check` is one named part of a run's verdict: valid, invalid or unknown, with 
     nodes      no node raised an unexpected exception (`harness.scenario.crashes`)
     property   every `splitbrain.always` held
 
-The checks `harness`, `faults` and, with `Sim.model`, `linearizable` and `stats` are those of `harness.verdict`.
+The checks `harness`, `faults` and those of recorded operations are in `harness.verdict`.
 """
 
 from __future__ import annotations

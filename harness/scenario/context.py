@@ -57,7 +57,8 @@ class Sim:
     Attributes:
         world: the hosts and the network.
         arg: the value of `--arg`, or None.
-        model: the name of the model that recorded operations are checked against; None checks only the test itself.
+        model: the name of the model that recorded operations are checked against; with None, they are checked
+            as `splitbrain check` would.
         strict, fields: the settings of those names, for that check.
         ops: the history so far.
         claims: the results of the assertions `always` and `sometimes`.

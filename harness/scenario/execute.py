@@ -26,14 +26,13 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.validity import Judged, Validity
-from splitbrain.harness.config.declarations import declared_meanings
 from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.capture import Capture
-from splitbrain.harness.scenario.checks import check_recorded, check_test
+from splitbrain.harness.scenario.checks import check_test
 from splitbrain.harness.scenario.context import Scenario, Sim, Test
 from splitbrain.harness.scenario.crashes import check_nodes, exits_of
 from splitbrain.harness.scenario.differences import clock_hint, missing_attribute
@@ -66,7 +65,6 @@ from splitbrain.nemesis.plan.schedule import kind_of
 if TYPE_CHECKING:
     from splitbrain.checkers.models import Model
 
-NO_MODEL = "no model has checked the recorded operations; set sim.model, see docs/models.md"
 LINES_MAX = 30  # of a result's reasons, and of its notes
 TEST_LIMIT_FACTOR = 20.0  # a test counts as stuck after this many times the period of its faults
 ATTEMPTS_MAX = 20  # runs of one seed; each isolates more of the global state that hosts would share
@@ -355,17 +353,11 @@ def _run(scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float,
     record.add_problems(*blind_in_test, code="not-isolated")
     checks.append(check_harness(record))
 
-    if sim.model is not None:
+    if sim.model is not None or sim.ops:
         Tripwire.disarm()  # stop watching for accesses to modules: the checker reads the clock and sets a timer
-        from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
+        from splitbrain.harness.scenario import recorded  # noqa: PLC0415 - most tests record nothing
 
-        model = _model_of(sim.model)
-        sim.ops = list(declared_meanings(sim.fields)(sim.ops))
-        if sim.ops:
-            checks.append(check_model(sim.ops, model, of_user=True, strict=sim.strict, fields=sim.fields))
-        checks.append(check_recorded(sim.ops))
-    elif sim.strict and sim.ops:
-        checks.append(Check("linearizable", "unknown", (NO_MODEL,), code="unsuitable-check"))
+        checks += recorded.checks_of(sim, _model_of(sim.model) if sim.model is not None else None, record)
 
     notes = [*_notes(world), *_model_warnings(sim)]
     for check in checks:
@@ -488,8 +480,6 @@ def _notes(world: World) -> tuple[str, ...]:
 
 def _model_warnings(sim: Sim) -> Iterator[str]:
     """Yield warnings about operations that the model leaves unchecked, which a user may not expect."""
-    if sim.model is None and sim.ops:
-        yield NO_MODEL
     stricter = LENIENT_MODELS.get(sim.model or "")
     empty_reads = (
         sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if stricter else 0

@@ -38,7 +38,7 @@ from splitbrain.harness.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
+from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.scope import Scope, scope_of
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
@@ -258,12 +258,14 @@ def _propose_measured(choices: Choices, log: Log, *, is_campaign: bool) -> None:
         return
     measured = _measure(config, log)
     _limit_to_capacity(choices, measured, log)
-    timing = Timing(*map(_rounded_up_ms, measured.timing))
     if measured.all_lead and "leaderless" not in choices.explicit:
         choices.propose(MEASURED, leaderless=True)
-    elif config.failover_s is None and not timing.failover_ms:  # no failover was measured
-        log(f"warning: {FIXED_PRIMARY_NOTE}")
-        choices.require(MEASURED, assume_fixed_primary=True)
+    if measured.spared_leader:
+        log(
+            f"note: the leader {measured.spared_leader} is spared, so no failover was timed; give it with --failover"
+        )
+        return
+    timing = Timing(*map(_rounded_up_ms, measured.timing))
     _complete(choices, MEASURED, failover_s=timing.failover_ms / 1000, restart_s=timing.restart_ms / 1000)
 
 
@@ -428,6 +430,6 @@ def _cache_key(plan: plans.Plan) -> str:
     """Describe everything on which the times depend: the settings, the adapter's code and the programs."""
     config = plan.config
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
-             "restart_s", "keys", "require_failover", "concurrency")  # fmt: skip
+             "restart_s", "keys", "require_failover", "concurrency", "spared")  # fmt: skip
     settings = [getattr(config, name) for name in names]
     return repr((settings, waives_failover(config), code_version(plan)))

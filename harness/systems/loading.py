@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import json
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from splitbrain.harness.config.credentials.masking import register
@@ -12,13 +13,17 @@ from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.options import register_secrets_of, with_options
 
 
-def load_adapter(place: str) -> System:
-    """Create the adapter for a system's name, or for a JSON list of that name, its options, and the secret options."""
+def load_adapter(place: str, read_secrets: Callable[[], Mapping[str, Any]] = dict) -> System:
+    """Create the adapter for a system's name, or for a JSON list of that name, its options, and its secrets' names.
+
+    Other users can read a command line, so `place` lacks the values of secrets. `read_secrets` is called for those.
+    """
     spec: list[Any] = json.loads(place) if place.startswith("[") else [place, {}]
     name, options, *secret_names = spec
-    for option in secret_names:
-        register(options[option])
-    system = with_options(system_at(name), options)
+    secrets = read_secrets() if secret_names else {}
+    for secret in secrets.values():
+        register(secret)
+    system = with_options(system_at(name), options | secrets)
     register_secrets_of(system)
     # A virtual cluster runs real processes deterministically. There, the times of later garbage collections must not
     # depend on which imports were cached.

@@ -2,10 +2,10 @@
 
 An *adapter* is a subclass of `System` that describes a database; a *driver* here is that database's client library.
 This process runs in the nodes' network, so that any driver reaches them, and performs all of the adapter's requests.
-SYSTEM is the system's name, or a JSON list of that name, its options, and the names of the secret options. KEYS is a
-prefix for every key, which hides what earlier runs have left in the database. PORTS is given only for an
-external cluster, and has the port of each node as JSON. The harness's end of the protocol is
-`harness.clusters.real.clients`; "the harness" is the main splitbrain process, which starts this one.
+SYSTEM is the system's name, or a JSON list of that name, its options, and the names of the secret options, whose values
+are on the first line of standard input. KEYS is a prefix for every key, which hides what earlier runs have left in the
+database. PORTS is given only for an external cluster, and has the port of each node as JSON. The harness's end of the
+protocol is `harness.clusters.real.clients`; "the harness" is the main splitbrain process, which starts this one.
 This module dispatches the requests; `adapter_client` performs operations, and `digests` hashes the replicas' states.
 
 Protocol: one line of JSON for each request on standard input, `[number, kind, ...]`, and one for each response on
@@ -56,6 +56,7 @@ import contextvars
 import copy
 import functools
 import inspect
+import io
 import json
 import os
 import sys
@@ -479,7 +480,11 @@ def main() -> None:
 async def _main(system_argument: str, answers: TextIO, keys: str = "", ports: str = "{}") -> None:
     """Load the adapter and serve it. The strings are SYSTEM, KEYS and PORTS of the command line."""
     try:
-        system = load_adapter(system_argument)
+        system = load_adapter(
+            # Unbuffered, because `serve` reads the lines after the first.
+            system_argument,
+            lambda: json.loads(io.FileIO(sys.stdin.fileno(), closefd=False).readline()),
+        )
         node_ports: dict[str, int] = json.loads(ports)
         by_port = {port: on_external_node(system, port, keys) for port in node_ports.values()}
         node_systems = {node: by_port[port] for node, port in node_ports.items()}

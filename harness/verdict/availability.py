@@ -20,6 +20,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
@@ -32,6 +33,7 @@ from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.verdict import overload
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.effect import NEVER_NS, Span, spans_in, spans_of
+from splitbrain.harness.verdict.healthy_majority import overtime_ns
 from splitbrain.nemesis.plan.faults import Disk
 
 if TYPE_CHECKING:
@@ -200,6 +202,10 @@ def explain_excessive_outages(
         )
     else:
         return []
+    faults = [
+        replace(one, stopped_ns=one.stopped_ns and one.stopped_ns + overtime_ns(one, faults))
+        for one in faults
+    ]
     shares = {fault.event.id: _active_ns(fault, excessive) / sum(map(_length, excessive)) for fault in faults}
     names = {fault.event.id: fault.text or fault.kind for fault in faults}
     longest_active = sorted(

@@ -1,13 +1,13 @@
-"""`Design`: what kind of system a run has tested. A declaration holds in every check; an observation only fills a gap.
+"""`Design`: what kind of system a run has tested. Only a declaration of the adapter excuses a system.
 
-For example, n1 and n2 both claim to lead before any load or fault:
+For example, n1 and n2 both claim to lead before any load or fault. Shards would explain that, and so would a bug:
 
-    the adapter sets               the system is taken to have     so
-    nothing                        shards                          no majority must serve, and the pass says so
-    serves_with_majority = False   shards                          no majority must serve
-    serves_with_majority = True    one leader, and a wrong claim   any majority must serve
+    the adapter sets               the run
+    nothing                        is unknown, and names the lines that declare shards
+    serves_with_majority = False   requires service only while all nodes are healthy
+    serves_with_majority = True    requires service of any majority
 
-Whether a term has only one leader is a separate declaration, `has_unique_terms`: shards may promise a majority too.
+If the claims name terms, `has_unique_terms` must be set too: shards count their own terms, whatever majority they need.
 
 No other module of `harness.verdict` or `harness.run` reads such signs. So a second bug cannot excuse the first in one
 check, and be overruled in another.
@@ -15,14 +15,14 @@ check, and be overruled in another.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.model import has_leader, has_several_roles
 from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.record.node_events import NodeEvent, has_election
+from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.capabilities import QUORUMS, capability
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.scope import scope_of
@@ -38,6 +38,7 @@ class Design(NamedTuple):
         promises_majority, denies_majority: the adapter itself sets `serves_with_majority` to True; or to False.
         why_no_majority: why a majority of unmodified servers need not serve, whoever leads; "" if it may have to.
         is_majority_enough: any healthy majority must serve. Otherwise the system must only while all nodes are healthy.
+        has_shards: several nodes lead, and the adapter does not promise that any majority serves.
         first_claims: the nodes that claimed to lead before any load or fault, each with its term or None.
         has_terms_by_shard: several of them named terms, and the adapter leaves open what that means.
         has_unique_terms: two leaders of one term are a violation.
@@ -67,13 +68,6 @@ class Design(NamedTuple):
     def may_fail_by_key(self) -> bool:
         """Whether some keys may be out of service while others are served. No verdict depends on that."""
         return self.is_leaderless or self.denies_majority or len(self.first_claims) > 1
-
-    def takes_for_shards(self, leaders: Collection[str]) -> bool:
-        """Whether these nodes, which claim to lead a healthy cluster at once, count as the leaders of shards."""
-        return len(leaders) > 1 and not self.promises_majority
-
-    def holds_elections(self, events: Iterable[NodeEvent]) -> bool:
-        return has_election(self.first_claims, events)
 
 
 def design_of(config: Config, record: RunRecord) -> Design:
@@ -109,8 +103,8 @@ def design_of(config: Config, record: RunRecord) -> Design:
         why_no_majority=why_no_majority,
         is_majority_enough=is_majority_enough,
         first_claims=first_claims,
-        has_terms_by_shard=facts.assumes_shards,
-        has_unique_terms=service is not None and service.has_unique_terms and not facts.assumes_shards,
+        has_terms_by_shard=facts.has_several_terms,
+        has_unique_terms=service is not None and service.has_unique_terms and not facts.has_several_terms,
     )
 
 
@@ -128,28 +122,21 @@ def _why_no_majority(config: Config) -> str:
     return f"a majority of {config.nodes} nodes is not known to be enough"
 
 
-def guess_of(design: Design, last_claims: Collection[str]) -> str:
-    """Say in one line which checks a guess has switched off, and what settles it; "" if none has.
+def undeclared_shards(service: Service, claims: Mapping[str, int | None], *, is_leaderless: bool) -> str:
+    """Name the lines that the adapter lacks, if these nodes claim to lead a healthy cluster at once; else return "".
 
-    `last_claims` are the nodes that claimed to lead when bare majorities were due.
+    Each claim has its term, or None.
     """
-    unchecked = []
-    if design.has_terms_by_shard:
-        unchecked.append("election safety")
-    if design.takes_for_shards(design.first_claims) and not (
-        design.is_majority_enough or design.why_no_majority
-    ):
-        unchecked.append("the progress of a majority")
-    elif not design.denies_majority and design.takes_for_shards(last_claims):
-        unchecked.append("each bare majority")
-    if not unchecked:
+    if len(claims) < 2:
         return ""
-
-    claims = design.first_claims if len(design.first_claims) > 1 else last_claims
-    guess = "have no leader" if design.is_leaderless else "have shards"
-    remedy = "if any majority must serve, add `serves_with_majority = True` to the adapter"
-    if design.denies_majority or design.promises_majority:
-        remedy = "if a term may have only one leader, add `has_unique_terms = True` to the adapter"
-    checks = ", nor ".join([f"{unchecked[0]} was not checked", *unchecked[1:]])
-    cause = f"{', '.join(claims)} claimed to lead at once, so the system is assumed to {guess}"
-    return f"{checks}: {cause}; {remedy} (if not, set it to False)"
+    lines = []
+    if not service.declares_terms and sum(term is not None for term in claims.values()) > 1:
+        lines.append("`has_unique_terms = False` if each shard counts its own terms (True if not)")
+    if not (service.declares_majority or is_leaderless):
+        lines.append("`serves_with_majority = False` (True if any majority must serve)")
+    if not lines:
+        return ""
+    return (
+        f"{', '.join(claims)} claimed to lead at once, which is a bug unless the system has shards. If it has, add to "
+        f"the adapter {', and '.join(lines)}"
+    )

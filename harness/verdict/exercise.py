@@ -13,8 +13,9 @@ nightly run is judged as a whole.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from itertools import islice
 
@@ -34,11 +35,9 @@ LEADER_HITS_MIN = 10
 MANY_ERRORS = 20
 ERRORS_KEPT = 20  # for each kind of operation
 NODES_SHOWN = 9
+CAVEATS_MAX = 12
+KIND_WORDS = 5  # two notes that begin with the same words, apart from numbers, are of one kind
 BUSY_LOAD = 2.0  # the load average for each core at which a task waits as long as it runs
-FIXED_PRIMARY_NOTE = (
-    "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
-    "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"
-)
 
 
 class Disruption(StrEnum):
@@ -64,7 +63,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         load_s: the time under load.
         outage_s: the part of it in outages of two seconds or more.
         excused_exits: how often a node exited by itself because of a fault.
-        has_unexpected_election: the leader or its term changed, although the primary was assumed to be fixed.
         sites: each failpoint site (`nemesis.sites`) that a node passed, with the number of faults injected there.
         services: each service of a deployment, with the number of faults that affected it or its traffic.
         site_faults: the faults of each kind at each site.
@@ -92,7 +90,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         disruptions: the count of each `Disruption`.
         longest_outage: see `harness.verdict.outages`. `longest_outage_s` counts only complete outages under load.
         searched_s: the part of `load_s` in runs whose `longest_outage` is known.
-        guess: the checks that a guess of the system's design has switched off (`harness.verdict.design`).
+        caveats: the notes of the checks that passed, such as what they have left unchecked; one of each kind.
         follower_wait_s: the measured wait for a silent follower, if a verdict has depended on it.
         machine_load: the highest of the runs; see `RunRecord`.
         judged_writes, backed_writes: see `harness.record.quorums.Quorums`.
@@ -112,7 +110,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     outage_s: float = 0.0
     longest_outage_s: float = 0.0
     excused_exits: int = 0
-    has_unexpected_election: bool = False
     sites: dict[str, int] = {}
     services: dict[str, int] = {}
     site_faults: SiteFaults = {}
@@ -151,7 +148,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     longest_outage: Outage | None = None
     searched_s: float = 0.0
     backgrounds: dict[str, int] = {}
-    guess: str = ""
+    caveats: tuple[str, ...] = ()
     follower_wait_s: float = 0.0
     machine_load: float = 0.0
 
@@ -204,7 +201,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             longest_outage=max(outages, key=lambda outage: (outage.seconds, outage.seed or 0), default=None),
             follower_wait_s=max(self.follower_wait_s, other.follower_wait_s),
             machine_load=max(self.machine_load, other.machine_load),
-            guess=self.guess or other.guess,
+            caveats=one_of_each_kind((*self.caveats, *other.caveats)),
             searched_s=self.searched_s + other.searched_s,
             longest_stall=max(stalls, key=lambda stall: (stall.seconds, stall.seed or 0), default=None),
             disruptions=_summed(self.disruptions, other.disruptions),
@@ -236,7 +233,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             leader_changes=sum(changes) if changes else None,
             leader_hits=self.leader_hits + other.leader_hits,
             excused_exits=self.excused_exits + other.excused_exits,
-            has_unexpected_election=self.has_unexpected_election or other.has_unexpected_election,
             sites=dict(islice(_summed(self.sites, other.sites).items(), SITES_MAX)),
             services=_summed(self.services, other.services),
             service_faults={
@@ -274,11 +270,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def failover_gap(self) -> str:
         """Return a message if the faults should have caused a failover but tested none; else ""."""
-        if self.has_unexpected_election:
-            return (
-                "the system holds elections, but no node took over from a paused leader when its failover time was "
-                "measured. Give the time that a failover should take as --failover, or --failover 0 if it has none"
-            )
         failover_s = self.failover_s
         hits_min = LEADER_HITS_MIN if failover_s is None else 1
         # No gap if the system has no failover, has no single leader (None), did fail over, or was hit too rarely.
@@ -292,7 +283,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         return (
             "no failover was tested: the leader was isolated, paused or killed "
             f"{counted(self.leader_hits, 'time')}, but no other node took over. {remedy}. If the system "
-            "has no failover, pass --failover 0"
+            "has no failover, add `failover_s = 0` to the adapter, or pass --failover 0"
         )
 
     def broken_requests(self) -> dict[str, str]:
@@ -354,6 +345,21 @@ def describe_silent(errors: Mapping[str, str]) -> str:
         for error in dict.fromkeys(errors.values())
     )
     return f"{' and '.join(groups)} never answered a client"
+
+
+def one_of_each_kind(notes: Iterable[str]) -> tuple[str, ...]:
+    """Return the first note of each kind.
+
+    >>> one_of_each_kind(["3 adds were too late for any read", "1 add was too late for any read", "clocks were wrong"])
+    ('3 adds were too late for any read', 'clocks were wrong')
+    """
+    by_kind: dict[tuple[str, ...], str] = {}
+    for note in notes:
+        words = (
+            word.removesuffix("s") for word in re.findall(r"[a-z]{2,}", note) if word not in ("was", "were")
+        )
+        by_kind.setdefault(tuple(islice(words, KIND_WORDS)), note)
+    return tuple(islice(by_kind.values(), CAVEATS_MAX))
 
 
 def commonest(counts: Mapping[str, int]) -> dict[str, int]:

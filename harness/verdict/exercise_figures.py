@@ -32,7 +32,7 @@ from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.design import Design, design_of
 from splitbrain.harness.verdict.disk import limits_of_run
-from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
+from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.request_gaps import isolated_errors, operation_gaps, switches
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
@@ -125,14 +125,17 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
             untried_with_reason[subject] = for_user(system.adapter, obstacle)
 
     failover_s = config.failover_s
-    if design.has_one_leader and design.failover_s and _has_outlasted_failover(record, design.failover_s):
-        failover_s = design.failover_s  # although a fault plan was not timed by it
+    if (
+        design.has_one_leader and failover_s is None
+    ):  # no time has set the lengths of the faults, as in a fault plan
+        expected_s = design.failover_s
+        if expected_s is None and system.adapter is not None:
+            expected_s = config.liveness_bound_s / min(FAULT_LENGTH_FACTORS)
+        if expected_s == 0 or (expected_s and _has_outlasted_failover(record, expected_s)):
+            failover_s = expected_s
     if record.is_test_driven and failover_s:
         # A user's test may end during any fault, so even a fault that is long enough need not cause a failover.
         failover_s = None
-    has_unexpected_election = False
-    if config.assume_fixed_primary and config.failover_s == 0:
-        has_unexpected_election = design.holds_elections(record.events)
 
     armed = {fault_id: description for fault_id, (description, _) in waiting.items()}
     unaimed_faults = [fault for fault in record.faults if fault.is_unaimed]
@@ -142,7 +145,6 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         # A fault that was meant for another node may be too short for a failover.
         leader_hits=sum(fault.hit_leader and not fault.is_unaimed for fault in record.faults),
         excused_exits=count_excused(record.exits).total(),
-        has_unexpected_election=has_unexpected_election,
         follower_wait_s=record.follower_wait.seconds,
         machine_load=record.machine_load,
         judged_writes=record.facts.quorums.writes,
@@ -369,8 +371,6 @@ def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[s
         yield f"the recoveries left time for {len(episodes - skipped)} of {len(episodes)} episodes of faults"
     if failover_gap := figures.failover_gap():
         yield failover_gap
-    elif config.failover_s == 0 and config.assume_fixed_primary:
-        yield FIXED_PRIMARY_NOTE
     elif config.failover_s == 0 and figures.leader_changes:
         yield (
             "the leader changed, but the faults were timed for a system without failover; give the "

@@ -5,15 +5,15 @@ run is one of many, as in a sweep, the check passes with a note, because another
 
 The check also stores the *figures* of the run: an `Exercise`, which counts all that the run has tested.
 
-No failover is needed if the system has no leader or a fixed primary. Faults may also be too short for a failover of the
-built-in Raft store. Without `--failover`, it needs none if fewer than ten faults hit the leader, or if a run under 10 s
-has default or combined faults.
+No failover is needed if the system has no leader, or declares a fixed primary. Faults may also be too short for one. If
+the failover time is unknown, none is needed unless ten faults hit the leader, or one lasts for `--liveness-bound`. Nor
+is one needed if a run of the built-in Raft store under 10 s has default or combined faults.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -22,10 +22,9 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.rows import Line, Row
-from splitbrain.harness.verdict import exercise
+from splitbrain.harness.verdict import adapter, exercise
 from splitbrain.harness.verdict.availability import Availability, availability_of
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.design import guess_of
 from splitbrain.harness.verdict.effect import spans_in
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.hints import hints_for
@@ -43,8 +42,9 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     hints = tuple(hints_for(run.checks, run.ops, run.components, run.record))
     availability = Availability(**run.once(availability_of).details)
     figures = exercise_of(run.ops, run.config, run.record, availability)
-    guess = guess_of(run.design, run.record.recovery.last_claims if run.record.recovery else ())
-    figures = msgspec.structs.replace(figures, hints=hints, guess=guess)
+    figures = msgspec.structs.replace(
+        figures, hints=hints, caveats=exercise.one_of_each_kind(_caveats(run.checks))
+    )
     # Add the longest time without service, and the counts of needless changes of leader. They do not affect this check,
     # so an exception in computing them is ignored here. The outage is then reported as not known.
     with contextlib.suppress(Exception):
@@ -62,10 +62,17 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     yield Check(CHECK, valid, lines, msgspec.to_builtins(figures), code="no-failover")
 
 
+def _caveats(checks: Sequence[Check]) -> Iterator[str]:
+    """Yield the notes of the checks of the history and of the adapter, which weaken their pass."""
+    for check in checks:
+        if check.valid == "valid" and check.name == adapter.CHECK:
+            yield from check.lines
+        elif check.valid == "valid":
+            yield from (line.removeprefix("note: ") for line in check.brief[1:])
+
+
 def pass_lines(figures: exercise.Exercise) -> Iterator[Line]:
-    """For the summary of a pass, name any guess, and say how many writes waited for a majority, if that is known."""
-    if figures.guess:
-        yield f"note: {figures.guess}"
+    """For the summary of a pass, say how many writes waited for a majority, if that is known."""
     if not figures.judged_writes:
         return
     line = f"{figures.backed_writes} of {counted(figures.judged_writes, 'write')} waited for a majority"

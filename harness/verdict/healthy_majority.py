@@ -211,33 +211,37 @@ def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterato
 
 def _injected_faults(record: RunRecord) -> list[_InjectedFault]:
     """Return the faults of a run, without those that were planned but never injected."""
-    faults = []
-    delays = [
-        (extent_of(fault), delay_ms)
-        for fault in record.faults
-        if fault.impact is not None and (delay_ms := _longest_delay_ms(fault.impact))
-    ]
-    for fault in record.faults:
-        if fault.impact is None:
-            continue
-        extent = extent_of(fault)
-        # A slow sync that begins just before the heal still takes its whole delay.
-        overtime_ms = max((rule.sync_delay_ms for rule in fault.impact.disks.values()), default=0.0)
-        # So does a packet, and the delays of all faults that overlap this one add up.
-        if _longest_delay_ms(fault.impact):
-            for other, delay_ms in delays:
-                if other.start_ns <= extent.stop_ns and extent.start_ns <= other.stop_ns:
-                    overtime_ms += delay_ms
-        faults.append(
-            _InjectedFault(
-                start_ns=extent.start_ns,
-                stop_ns=extent.stop_ns + round(1e6 * overtime_ms),
-                impact=fault.impact,
-                is_hold=isinstance(fault.event.fault, Hold),
-                changes_members=isinstance(fault.event.fault, Membership),
-            )
+    return [
+        _InjectedFault(
+            start_ns=extent_of(fault).start_ns,
+            stop_ns=extent_of(fault).stop_ns + overtime_ns(fault, record.faults),
+            impact=fault.impact,
+            is_hold=isinstance(fault.event.fault, Hold),
+            changes_members=isinstance(fault.event.fault, Membership),
         )
-    return faults
+        for fault in record.faults
+        if fault.impact is not None
+    ]
+
+
+def overtime_ns(fault: FaultRecord, all_faults: Sequence[FaultRecord]) -> int:
+    """Return for how long a fault still acts after its heal."""
+    if fault.impact is None:
+        return 0
+    # A slow sync that begins just before the heal still takes its whole delay.
+    overtime_ms = max((rule.sync_delay_ms for rule in fault.impact.disks.values()), default=0.0)
+    # So does a packet, and the delays of all faults that overlap this one add up.
+    if _longest_delay_ms(fault.impact):
+        extent = extent_of(fault)
+        for other in all_faults:
+            times = extent_of(other)
+            if (
+                other.impact is not None
+                and times.start_ns <= extent.stop_ns
+                and extent.start_ns <= times.stop_ns
+            ):
+                overtime_ms += _longest_delay_ms(other.impact)
+    return round(1e6 * overtime_ms)
 
 
 def _longest_delay_ms(impact: Impact) -> float:

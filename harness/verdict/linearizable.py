@@ -41,6 +41,8 @@ from splitbrain.checkers.linear.subtraction import without_observations, without
 from splitbrain.checkers.models import Register
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.declarations import declared_mapping
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.verdict.checks import Check, unexamined
@@ -84,7 +86,10 @@ def details(verdict: Verdict) -> dict[str, Any]:
 
 def brief(verdict: Verdict) -> tuple[str, ...]:
     """Return the value of `Check.brief`."""
-    return tuple(verdict.brief()) if verdict.valid == "valid" else (verdict.summary(),)
+    if verdict.valid != "valid":
+        return (verdict.summary(),)
+    lines = (*verdict.brief(), *(one_line(f"note: {note}") for note in verdict.notes))
+    return tuple(dict.fromkeys(map(mask, lines)))
 
 
 def judge_run(

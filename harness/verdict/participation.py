@@ -10,6 +10,7 @@ one, so it needs traffic with its peers. A *shard* has keys of its own, and need
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
@@ -21,8 +22,9 @@ if TYPE_CHECKING:
     from splitbrain.harness.verdict.finished_run import FinishedRun
 
 CHECK = "participation"
-REMEDY_FOR_SHARDS = (
-    "if each node is a shard, set `serves_with_majority = False` in the adapter, and let `leads` return True"
+REMEDY = (
+    "if a standby copies only now and then, test for longer; for a node without data, such as a witness, add "
+    "`holds_no_data = {}` to the adapter"
 )
 
 
@@ -35,15 +37,10 @@ def check_participation(silent: Mapping[str, SilentNode]) -> tuple[Check, ...]:
     if not silent:
         return ()
     lines = [describe_silent({name: node.error for name, node in silent.items()})]
-    if early := [name for name, node in silent.items() if node.had_startup_traffic]:
-        lines.append(f"{', '.join(early)} talked to other nodes only before the cluster was ready")
     inactive = [name for name, node in silent.items() if node.is_dead_replica]  # no traffic with its peers
     if inactive:
         lines.append(
             f"no other node exchanged data with {' or '.join(inactive)} either; fix that error, and the replication"
         )
-    # If clients are meant to connect to such a node, it may be a shard that was taken for a replica. So say how to
-    # declare shards.
-    if any(silent[name].has_client_role for name in inactive):
-        lines.append(REMEDY_FOR_SHARDS)
+        lines.append(REMEDY.format(json.dumps(inactive)))
     return (Check(CHECK, "unknown" if inactive else "valid", tuple(lines), code="inactive-node"),)

@@ -24,7 +24,8 @@ Rules
        failing at every healthy node, because clients may be waiting for a node that is cut off.
     3. A node stalls only if every node served before the first fault, and a peer that does not lead serves meanwhile.
        A shard, whose keys no other node serves, never stalls, unless any majority was promised to serve.
-    4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away.
+    4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away. If those
+       times are unknown, a fault gets as long as a new cluster. Any system must serve while all nodes are healthy.
     5. Unless the bound is declared, it also allows for the time in which the system gives up on a silent follower, in
        the case that was measured (`harness.run.silent_follower`): the leader stays, and the same requests wait.
        That happens only once: an update that succeeds after half of that time shows that it is over.
@@ -62,7 +63,6 @@ DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a l
 PAUSE_SHARE = 0.4
 TOGETHER_NS = 300_000_000  # two faults that begin within this time are named together
 FAILURES_MIN = 2  # a stall needs so many failed requests at each of its nodes
-BOUND_REMEDY = "to fail a long outage without faults, add `stall_bound_s = SECONDS` to the adapter"
 _START = attrgetter("start_ns")
 
 _Stretch = Sequence[Period]
@@ -193,6 +193,8 @@ class Stalls:
         startup_s = -record.events[0].at_s if record.events else 0.0
         # A function from the nodes' backoff to the bound, both in seconds.
         self._bound_s = cache(partial(replication.stall_bound_s, config, startup_s=startup_s))
+
+        self._untimed_recovery_s = _untimed_recovery_s(config, record, self.design)
 
         self.expectation = _expectation_of(config, record, self.design)
         failover_ms = 1000 * config.failover_s if config.failover_s else REFERENCE_FAILOVER_MS
@@ -347,6 +349,8 @@ class Stalls:
         elapsed_ns = max(0, start_ns - period.start_ns)
         backoff_ns = max(0, max(period.backoff_ns.values()) - elapsed_ns)
         bound_s = self._bound_s(backoff_ns / 1e9)
+        if self.fault_before(start_ns):
+            bound_s = max(bound_s, self._untimed_recovery_s)
         if not self._may_await_follower(period, kind, start_ns, end_ns):
             return Bound(round(bound_s, 1))
         wait = self._record.follower_wait
@@ -416,13 +420,22 @@ def _expectation_of(config: Config, record: RunRecord, design: Design) -> Expect
         is_behind_balancer = config.via == "lb"  # clients connect through a load balancer
         return Expectation(is_majority_enough=not is_behind_balancer)
 
-    why_no_bound = design.why_no_majority
-    # The bound follows from the failover time. A run without faults, or without a leader, needs no failover.
-    if not why_no_bound and design.failover_s is None and record.faults and not design.is_leaderless:
-        why_no_bound = "the failover time is unknown"
-    if why_no_bound and system.adapter.stall_bound_s is None:
-        return Expectation(design.is_majority_enough, f"{why_no_bound}; {BOUND_REMEDY}")
+    # Without the failover time, nothing says how soon a majority must serve.
+    lacks_failover_time = design.failover_s is None and bool(record.faults) and not design.is_leaderless
+    if lacks_failover_time and system.adapter.stall_bound_s is None:
+        return Expectation(is_majority_enough=False)
     return Expectation(design.is_majority_enough)
+
+
+def _untimed_recovery_s(config: Config, record: RunRecord, design: Design) -> float:
+    """Return the adapter's limit for a recovery, if the times that would give a tighter bound are unknown; else 0."""
+    system = system_of(config)
+    if system.service is None or system.adapter is None or system.adapter.stall_bound_s is not None:
+        return 0.0
+    lacks_restart_time = design.restart_s is None and any(fault.killed for fault in record.faults)
+    if design.failover_s is None or (lacks_restart_time and not design.failover_s):
+        return system.service.ready_timeout_s
+    return 0.0
 
 
 def _leaders_during(stall: Stall, all_leaderships: Sequence[Leadership]) -> set[str]:

@@ -1,7 +1,7 @@
 """The check `stats`: every kind of operation must succeed at least once.
 
 A history in which every write failed is linearizable, but has tested nothing. So it is unknown. So is a
-run in which nothing succeeded until the load was over.
+run in which nothing succeeded until the load was over, and one of a workload whose checker could not have failed.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.workloads.stats import client_errors, counts, explain_no_success, never_succeeded
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.checks import Check, merged, weak_passes
 from splitbrain.harness.verdict.findings import NoSuccess
 from splitbrain.harness.verdict.refusals import refusal_check
 
@@ -24,7 +24,21 @@ CHECK = "stats"
 
 
 def evaluate(run: FinishedRun) -> Iterator[Check]:
-    yield run.once(stats_of)
+    stats = run.once(stats_of)
+    if stats.valid == "valid" and merged(run.checks) == "valid" and not run.record.is_test_driven:
+        if why := _why_unobserved(run.checks):
+            stats = Check(CHECK, "unknown", (why,), code="nothing-to-check")
+    yield stats
+
+
+def _why_unobserved(checks: Sequence[Check]) -> str:
+    """Say why a broken system would have passed the checks of the history too; "" if it would not."""
+    if warnings := weak_passes(checks):
+        return warnings[0].removeprefix("weak pass: ")
+    for check in checks:
+        if (reads := check.details.get("reads")) and not reads["saw_write"]:
+            return "no read saw a recorded write; check that updates reach the system, and test for longer"
+    return ""
 
 
 def stats_of(run: FinishedRun) -> Check:

@@ -124,10 +124,6 @@ def check_with(
         verdict, _ = judge_run(ops, call, confirm=confirm, strict=strict, fields=fields)
         if is_own(call.name):  # the user's own checker
             check = check_of_verdict(ops, call.name, _completed_user_verdict(ops, call, verdict))
-            if verdict.valid == "valid":  # only its author knows which of its notes matter
-                check = replace(
-                    check, brief=(*check.brief, *(f"note: {mask(note)}" for note in verdict.notes))
-                )
             if is_malfunction(verdict):
                 return replace(check, details=check.details | {IS_MALFUNCTION: True})
             return check

@@ -28,9 +28,10 @@ import subprocess
 import sys
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
+from urllib.parse import quote, quote_plus
 
 # These three environment variables are also defined in the modules `clock` and `disk`. They cannot be imported, because
 # this file is run without the rest of its package.
@@ -42,6 +43,7 @@ ELF_HEAD_BYTES = 4096  # the name of the dynamic loader is within this many firs
 SCRIPT_BYTES_MAX = 1 << 16
 # As the name of a program, this stands for the Docker image's entry point; `nemesis.linux.launcher` fills it in.
 ENTRY_POINT = "<entry point>"
+SECRETS_VARIABLE = "SPLITBRAIN_SECRETS"  # a JSON object; other users can read a command line, but not this
 PREPARED = ".splitbrain-prepared"  # the marker file of rule 1
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
@@ -90,9 +92,48 @@ class Order:
         inherited = self.environment.get("PATH") or os.environ.get("PATH", os.defpath)
         return os.pathsep.join([*self.path, inherited, *self.last_path])
 
+    def with_texts(self, change: Callable[[str], str]) -> Order:
+        """Return the order with this change to its arguments, to its files' contents, and to its variables' values."""
+        return replace(
+            self,
+            commands=[[program, *map(change, arguments)] for program, *arguments in self.commands],
+            prepare=[[program, *map(change, arguments)] for program, *arguments in self.prepare],
+            files={name: change(text) for name, text in self.files.items()},
+            environment={name: change(text) for name, text in self.environment.items()},
+        )
+
+    def concealed(self, secrets: Mapping[str, object]) -> Order:
+        """Return the order with the names of these secrets in their place, so that it may be on a command line."""
+        if not secrets:
+            return self
+        marks = {spelling: mark for mark, spelling in _spellings(secrets).items()}
+        pattern = re.compile("|".join(map(re.escape, sorted(marks, key=len, reverse=True))))
+        return self.with_texts(lambda text: pattern.sub(lambda found: marks[found[0]], text))
+
+    def revealed(self, variables: Mapping[str, str]) -> Order:
+        """Undo `concealed`, with the secrets in these environment variables."""
+        spellings = _spellings(secrets_in(variables))
+        return self.with_texts(
+            lambda text: re.sub("\0[^\0]*\0", lambda found: spellings.get(found[0], found[0]), text)
+        )
+
     def encode(self) -> str:
         """Encode the order as one shell-safe argument."""
         return urlsafe_b64encode(json.dumps(asdict(self)).encode()).decode()
+
+
+def secrets_in(variables: Mapping[str, str]) -> dict[str, object]:
+    """Return the secret options in a node's environment variables, by name."""
+    return dict(json.loads(variables.get(SECRETS_VARIABLE) or "{}"))
+
+
+def _spellings(secrets: Mapping[str, object]) -> dict[str, str]:
+    """Return the ways in which secrets are written, as they are and in a URL, each by the mark that stands for it."""
+    return {
+        f"\0{spell.__name__} {name}\0": spell(str(secret))
+        for name, secret in secrets.items()
+        for spell in (quote, quote_plus, str)
+    }
 
 
 def order_of(text: str) -> Order:
@@ -103,6 +144,7 @@ def order_of(text: str) -> Order:
 def run(order: Order) -> int:
     """Start the programs. A single one replaces this process; with several, return a nonzero code once one exits."""
     _reset_signals()
+    order = order.revealed(os.environ)
     directory = Path(order.directory)
     directory.mkdir(parents=True, exist_ok=True)
     os.chdir(directory)

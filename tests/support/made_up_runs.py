@@ -141,6 +141,8 @@ CASES = {
     "members.removal": Case({"recovery": Recovery(5, {}, not_removed=("n2",))}),
     "members.addition": Case({"recovery": Recovery(5, {}, not_added={"n2": "n1: refused"})}),
     "participation": Case({"silent_nodes": {"n3": SilentNode("403 denied", has_peer_traffic=False)}}),
+    "declarations": Case({"stored_facts": FACTS | {"first_leaders": {"n1": None, "n3": None}}}),
+    "decoding": Case(completion=outage(6, 7, ["read"], "JSONDecodeError: Expecting value")),
     "stats": Case(completion=outage(0, 8, ["write"])),
     "harness.signal": Case(crash(signal="SIGSEGV", function="save")),
     "harness.exit": Case(crash()),

@@ -2,7 +2,7 @@
 
 import re
 
-LINES_MAX = 15
+LINES_MAX = 16
 #: These lines depend on the timing of real servers, or on how busy the machine is.
 OPTIONAL = re.compile(r" *(note:|warning:) ")
 PROGRESS = re.compile(r"\d.* (seeds?|basic checks?) in \d+ s|waiting for .*")

@@ -181,7 +181,7 @@ class UnusedShard(Standbys):
 
 
 class DeclaredUnusedShard(UnusedShard):
-    serves_with_majority = False
+    serves_with_majority, holds_no_data = False, ("n3",)
 
 
 class NumberedShards(Standbys):

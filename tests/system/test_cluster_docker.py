@@ -218,6 +218,38 @@ def test_without_root_and_nsenter_everything_goes_by_docker_exec(engine, tmp_pat
     assert all(seen(outcome).values()), seen(outcome)
 
 
+def test_a_pause_from_outside_is_not_blamed_on_the_system(engine, tmp_path):
+    argv = command(tmp_path, "--nodes", "3", "--fault", "none", "--time-limit", "8", "--rate", "20")
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        wait_for_answers(tmp_path)
+        owner = f"{process.pid}:"
+        container = next(
+            one for one in engine.containers.list() if one.labels.get(OWNER_LABEL, "").startswith(owner)
+        )
+        container.pause()
+        said, _ = process.communicate(timeout=180)
+    assert (process.returncode, container.name in said, "paused from outside" in said) == (2, True, True), (
+        said
+    )
+    assert left_by(engine, process.pid) == []
+
+
+def test_a_second_interrupt_leaves_no_network(engine, tmp_path):
+    argv = command(tmp_path, "--nodes", "3", "--fault", "none", "--time-limit", "60", "--rate", "20")
+    with subprocess.Popen(argv, preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL)) as process:  # noqa: PLW1509
+        wait_for_answers(tmp_path)
+        process.send_signal(signal.SIGINT)
+        while (
+            process.poll() is None and len(left_by(engine, process.pid)) == 4
+        ):  # until the cleanup has begun
+            pass
+        process.send_signal(signal.SIGINT)
+    deadline = time.monotonic() + 60
+    while left_by(engine, process.pid) and time.monotonic() < deadline:
+        time.sleep(0.5)
+    assert left_by(engine, process.pid) == []
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM])
 def test_nothing_is_left_when_it_is_stopped(engine, tmp_path, number):
     options = (

@@ -73,9 +73,6 @@ from distributed import LocalCluster
 with LocalCluster(n_workers=1, threads_per_worker=1, host="127.0.0.1", dashboard_address="127.0.0.1:0") as cluster:
     python("-m", "splitbrain", "sweep", "--dask", cluster.scheduler_address, "--seeds", "0:3", "--time-limit", "1")
 """,
-    "fast": """
-assert main(["warmup"]) == 0
-""",
     "docker": """
 import http.server
 from splitbrain.harness.clusters.docker.engine import connect_engine
@@ -214,7 +211,7 @@ assert not missing, missing
 """,
 }
 # At import, so that `make test-system` notices it too.
-assert USES.keys() == {"dependencies", *EXTRAS} - {APART}, (
+assert USES.keys() == {"dependencies", "docker", "hypothesis", "ssh", *EXTRAS} - {APART}, (
     "give each extra of pyproject.toml an entry in USES"
 )
 

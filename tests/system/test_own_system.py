@@ -138,15 +138,12 @@ def test_redis_cluster_loses_writes_only_under_faults(cli, tmp_path, options, co
 @pytest.mark.parametrize(
     ("adapter", "options", "code", "text"),
     [
-        ("Undeclared", "--fault kill", 0, "FAILOVER WAS NOT TESTED"),
-        ("Elects", "--fault none --failover 0 --assume-fixed-primary", 2, "holds elections"),
-        ("TermsOfShards", "--fault none", 0, "election safety was not checked"),
+        ("Undeclared", "--fault kill", 2, "failover_s = 0"),
+        ("TermsOfShards", "--fault none", 2, "has_unique_terms = False"),
         ("TwoLeaders", "--fault none", 1, "term 1 had 2 leaders"),
     ],
 )
-def test_what_an_adapter_does_not_declare_is_assumed_and_reported(
-    run, tmp_path, adapter, options, code, text
-):
+def test_what_an_adapter_does_not_declare_is_asked_for(run, tmp_path, adapter, options, code, text):
     done, _ = run("none", *options.split(), "--time-limit", "3", "--recovery", "0", adapter=adapter)
     assert (done.returncode, text in done.stdout) == (code, True), done.stdout
     assert text in (tmp_path / "store/latest/report.html").read_text()

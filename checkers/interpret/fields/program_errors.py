@@ -16,43 +16,55 @@ from functools import lru_cache
 
 from splitbrain.checkers.interpret.fields.vocabulary import hints_at
 
-#: Names of exceptions, anywhere in the text, since a future or a worker process wraps them.
-_TYPES = (
-    # Python, JavaScript and Ruby
-    r"\b(?:Recorder|Type|Attribute|Name|UnboundLocal|Index|Key|Lookup|ZeroDivision|Overflow|Arithmetic|FloatingPoint|"
-    r"Recursion|NotImplemented|Import|ModuleNotFound|Syntax|Reference|Range|NoMethod|Argument|Unicode\w*|Scanner|"
-    r"FrozenInstance|Statistics|LZMA|YAML|Validation)Error\b|"
-    r"\b(?:Stop(?:Async)?Iteration|InvalidOperation|DivisionByZero|Bad(?:Gzip|Zip)File|ExtraData|InvalidBSON)\b|"
+#: Names of the exceptions of decoders, anywhere in the text, since a future or a worker process wraps them.
+_DECODER_TYPES = (
+    r"\b(?:Unicode\w*|Scanner|LZMA|YAML)Error\b|\b(?:Bad(?:Gzip|Zip)File|ExtraData|InvalidBSON)\b|"
     r"\b(?:struct|zlib|binascii)\.[eE]rror\b|"
-    # The JVM and .NET
-    r"(?:NullPointer|NullReference|ClassCast|InvalidCast|OutOfBounds|(?:Index|Argument)OutOfRange|NoSuchElement|"
-    r"Arithmetic|DivideByZero|ArrayStore|NegativeArraySize|ConcurrentModification|UnsupportedOperation|EmptyStack|"
-    r"Buffer(?:Under|Over)flow|ClassNotFound|InvalidClass|InputMismatch|MismatchedInput|UnrecognizedProperty|"
-    r"InvalidProtocolBuffer|CharacterCoding|UnmappableCharacter|Serialization|SyntaxError|Arity|Zip)Exception\b|"
-    r"\b(?:StackOverflow|NoClassDefFound|NoSuchMethod|NoSuchField|AbstractMethod|Match)Error\b|"
-    # Assertions, and the decoders of any library
-    r"(?:Assertion(?:Failed)?|Decod(?:e|er|ing)|Deseriali[sz](?:e|ation)|Unmarshal(?:Type)?|Unpack(?:Value)?|"
+    r"(?:InputMismatch|MismatchedInput|UnrecognizedProperty|InvalidProtocolBuffer|CharacterCoding|UnmappableCharacter|"
+    r"Zip)Exception\b|"
+    r"(?:Decod(?:e|er|ing)|Deseriali[sz](?:e|ation)|Unmarshal(?:Type)?|Unpack(?:Value)?|"
     r"[pP]ickling|Pars(?:e|er|ing)|Format|Malformed[A-Za-z]{0,20}|Checksum|Corrupt(?:ed|ion)?|"
     r"(?:Json|JSON)(?:Syntax|Mapping|Processing|Reader|EOF)?)(?:Error|Exception)\b"
 )
-#: Messages that identify the error without a type, in lower case.
-_MESSAGES = (
+#: Messages of decoders that identify the error without a type, in lower case.
+_DECODER_MESSAGES = (
     # Go and Rust
-    r"(?:^|: )panic(?![\w.-])|panicked at|runtime error: |nil pointer dereference|interface conversion: |"
-    r"index out of (?:range|bounds)|strconv\.(?:parse|atoi|num|unquote)|invalid character |"
-    r"unexpected end of json|(?:^|: )(?:json|gob|proto|yaml):\s|"
+    r"strconv\.(?:parse|atoi|num|unquote)|invalid character |unexpected end of json|(?:^|: )(?:json|gob|proto|yaml):\s|"
     r"encoding/hex: |illegal base\d\d|sql: scan error|parsing time |while parsing|invalid digit found|"
     r"(?<!\S)(?:gzip|zlib): invalid|"
     # Python
-    r"invalid literal for|could not convert string|values to unpack|unpack(?:_from)? requires|ran out of input|"
+    r"invalid literal for|could not convert string|unpack(?:_from)? requires|ran out of input|"
     r"incorrect padding|invalid base64|while decompressing|non-hexadecimal|badly formed|invalid isoformat|"
-    r"does not match format|malformed node|marshal data|end-of-stream marker|unpack failed|not in list|"
-    r"changed size during iteration|raised stopiteration|'nonetype' object|: line \d+ column \d+ \(char |"
-    # SQL, and any decoder
-    r"syntax error|no such column|invalid (?:utf-?8|json)|(?:bad|invalid|wrong) checksum|checksum mismatch|"
+    r"does not match format|malformed node|marshal data|end-of-stream marker|unpack failed|"
+    r": line \d+ column \d+ \(char |"
+    # Any decoder
+    r"invalid (?:utf-?8|json)|(?:bad|invalid|wrong) checksum|checksum mismatch|"
     r"(?:cannot|can't|could not|failed to|unable to) (?:decode|parse|unmarshal|deseriali[sz]e)|"
     r"(?:decod(?:e|ing)|parse|unmarshal)[ _-](?:error|failed)|"
     r"(?:corrupt(?:ed)?|damaged|truncated|malformed) (?:value|payload|data|record|input|json)"
+)
+#: Likewise for programming errors.
+_TYPES = (
+    # Python, JavaScript and Ruby
+    r"\b(?:Recorder|Type|Attribute|Name|UnboundLocal|Index|Key|Lookup|ZeroDivision|Overflow|Arithmetic|FloatingPoint|"
+    r"Recursion|NotImplemented|Import|ModuleNotFound|Syntax|Reference|Range|NoMethod|Argument|"
+    r"FrozenInstance|Statistics|Validation)Error\b|"
+    r"\b(?:Stop(?:Async)?Iteration|InvalidOperation|DivisionByZero)\b|"
+    # The JVM and .NET
+    r"(?:NullPointer|NullReference|ClassCast|InvalidCast|OutOfBounds|(?:Index|Argument)OutOfRange|NoSuchElement|"
+    r"Arithmetic|DivideByZero|ArrayStore|NegativeArraySize|ConcurrentModification|UnsupportedOperation|EmptyStack|"
+    r"Buffer(?:Under|Over)flow|ClassNotFound|InvalidClass|Serialization|SyntaxError|Arity)Exception\b|"
+    r"\b(?:StackOverflow|NoClassDefFound|NoSuchMethod|NoSuchField|AbstractMethod|Match)Error\b|"
+    r"Assertion(?:Failed)?(?:Error|Exception)\b"
+)
+_MESSAGES = (
+    # Go and Rust
+    r"(?:^|: )panic(?![\w.-])|panicked at|runtime error: |nil pointer dereference|interface conversion: |"
+    r"index out of (?:range|bounds)|"
+    # Python
+    r"values to unpack|not in list|changed size during iteration|raised stopiteration|'nonetype' object|"
+    # SQL
+    r"syntax error|no such column"
 )
 #: Exceptions that drivers and applications also raise on purpose.
 _GENERAL_TYPES = r"\b(?:ValueError|ProgrammingError|IllegalArgumentException)\b"
@@ -102,13 +114,29 @@ def is_program_error(error: str, *, is_definite: bool = False) -> bool:
     >>> is_program_error("panic: assignment to entry in nil map"), is_program_error("RuntimeError: not leader")
     (True, False)
     """
-    if re.fullmatch(r"[a-z:_-]*", error) and not re.search("panic|decod|pars|marshal", error):
-        return False  # a token such as "timeout" is not worth compiling the patterns
-    if re.match(_TRANSPORT, error) or (is_definite and error.endswith(DECLARED)):
+    if _is_of_driver(error, is_definite=is_definite):
         return False
-    if re.search(_TYPES, error) or re.search(_MESSAGES, error.lower()):
+    if is_decoding_error(error) or re.search(_TYPES, error) or re.search(_MESSAGES, error.lower()):
         return True
     return not is_definite and bool(re.search(_GENERAL_TYPES, error)) and not is_outage(error)
+
+
+@lru_cache(1 << 10)
+def is_decoding_error(error: str, *, is_definite: bool = False) -> bool:
+    """Whether the `wording_of` an error says that a value could not be decoded.
+
+    >>> is_decoding_error("ValueError: invalid literal for int()"), is_decoding_error("NameError: db")
+    (True, False)
+    """
+    if _is_of_driver(error, is_definite=is_definite):
+        return False
+    return bool(re.search(_DECODER_TYPES, error) or re.search(_DECODER_MESSAGES, error.lower()))
+
+
+def _is_of_driver(error: str, *, is_definite: bool) -> bool:
+    if re.fullmatch(r"[a-z:_-]*", error) and not re.search("panic|decod|pars|marshal", error):
+        return True  # a token such as "timeout" is not worth compiling the patterns
+    return bool(re.match(_TRANSPORT, error)) or (is_definite and error.endswith(DECLARED))
 
 
 def matches_pattern(error: str, pattern: str) -> bool:

@@ -15,12 +15,13 @@ import docker.types
 from docker.errors import APIError
 
 from splitbrain.harness.clusters.bind_mounts import CopiedPaths
+from splitbrain.harness.clusters.compose import isolation
 from splitbrain.harness.clusters.compose.project import LABEL, deployment_of
 from splitbrain.harness.clusters.container_spec import Mount
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import Engine, connect_engine, output_of, session
 from splitbrain.harness.clusters.docker.run_containers import temporary
-from splitbrain.harness.errors import SetupError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.process.command_cache import once_per_command
 
 _MOUNT_POINT = "/copies"
@@ -73,16 +74,29 @@ def _sees(client: Engine, sources: Sequence[str]) -> bool:
     )
 
 
-def as_copied(sources: Sequence[str]) -> list[Mount]:
-    """Return mounts for which `CopiedPaths` copies these sources."""
-    return [Mount("bind", source, source, is_read_only=False) for source in sources]
+def copied_sources(own: isolation.Document, *files: Path) -> list[str]:
+    """Return the mounted paths that a run replaces by copies. A socket or a device has no content, and is shared.
+
+    Raises:
+        ConfigError: a service may write to a directory that cannot be copied.
+    """
+    sources = [*unseen_sources(*files)]
+    for source in isolation.writable_sources(own):
+        if not _is_of_engine(source):
+            if not os.path.exists(source) or os.path.isfile(source) or os.path.isdir(source):  # noqa: PTH110, PTH112, PTH113
+                sources.append(source)
+        elif os.path.isdir(source):  # noqa: PTH112 - never raises
+            raise ConfigError(
+                f"{files[0]} may write to {source} of the engine's machine; add :ro to that mount"
+            )
+    return sources
 
 
 class BindCopies:
     """The copies for one project. In the volume, each has the path of its original."""
 
-    def __init__(self, client: Engine, project: str, mounts: Sequence[Mount], store: Path) -> None:
-        self._paths = CopiedPaths(mounts, store)
+    def __init__(self, client: Engine, project: str, sources: Sequence[str], store: Path) -> None:
+        self._paths = CopiedPaths([Mount("bind", path, path, is_read_only=False) for path in sources], store)
         volume = client.volumes.create(f"{project}-copies", labels={LABEL: project})
         self._root = PurePosixPath(volume.attrs["Mountpoint"])
         with (

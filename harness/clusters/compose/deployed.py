@@ -72,6 +72,7 @@ class Deployed:
             node: container.attrs["State"]["StartedAt"] for node, container in containers.items()
         }
         self._pause_locks = {node: threading.Lock() for node in containers}
+        self._paused_by_us: set[str] = set()
         self._can_pause = can_pause(client)
         self._can_join_paused = True
         nodes_per_network = Counter(name for node in containers for name in self._addresses_by_network(node))
@@ -123,9 +124,17 @@ class Deployed:
         with self._pause_locks[node], self._unless_exited(node):
             if self._can_pause and self.state(node) == ("running" if is_paused else "paused"):
                 if is_paused:
+                    self._paused_by_us.add(node)
                     self._containers[node].pause()
                 else:
                     self._containers[node].unpause()
+                    self._paused_by_us.discard(node)
+
+    def paused_from_outside(self, node: str) -> str | None:
+        """Return the name of a container if it is paused, and not by `set_paused`."""
+        with self._pause_locks[node]:
+            is_foreign = node not in self._paused_by_us and self.state(node) == "paused"
+        return self._containers[node].name if is_foreign else None
 
     @contextlib.contextmanager
     def _unless_exited(self, node: str) -> Iterator[None]:

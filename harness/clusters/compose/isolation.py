@@ -2,13 +2,12 @@
 
 A project name alone is not enough, because a file can give fixed names to its volumes, networks, containers and images.
 
-                                  `own_copy`            and then `detach`
-    volumes                       new                   new
-    external, only read           shared                shared
-    containers, networks, images  renamed               renamed
-    external networks             shared                new
-    published ports               as in the file        none
-    writable bind mounts          the user's files      copies, by `replace_sources`
+    volumes                       new
+    external, only read           shared
+    containers, networks, images  renamed
+    external networks             new
+    published ports               none
+    writable bind mounts          copies, by `replace_sources`
 """
 
 from __future__ import annotations
@@ -39,10 +38,9 @@ def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Do
         _mend_output_of_compose_2(service, own["services"])
         _mend_output_of_compose_1(service)
     _rename_containers(own["services"])
+    _unfold_bound_volumes(own)
     _rename_volumes(own)
-    for network in _section(own, "networks").values():
-        if not network.get("external"):
-            network.pop("name", None)
+    _detach(own)
     own.pop("name", None)
     return own
 
@@ -65,42 +63,53 @@ def replace_sources(own: Document, source_of: Callable[[str], str]) -> None:
             entry["file"] = replaced(entry["file"])
 
 
-def detach(own: Document) -> None:
-    """Remove the remaining connections of an `own_copy` to this machine, except for its bind mounts."""
+def writable_sources(own: Document) -> list[str]:
+    """Return the paths on this machine that the services mount, and may write to."""
+    mounts = (mount for service in own["services"].values() for mount in _mounts(service))
+    return [
+        unescaped(mount["source"])
+        for mount in mounts
+        if mount["type"] == "bind" and not mount.get("read_only")
+    ]
+
+
+def _detach(own: Document) -> None:
+    """Remove the connections to this machine's ports and networks, and to the user's containers."""
     for service in own["services"].values():
         for key in ("ports", "external_links"):
             service.pop(key, None)
         if service.get("pull_policy") != "never":
             service.pop("pull_policy", None)  # pulling again would move the user's tag
-    for volume in own["volumes"].values():
-        if _bound_path(volume):
-            volume.clear()
-    own["networks"] = {
-        name: {"internal": bool(network.get("internal"))}
-        for name, network in _section(own, "networks").items()
-    }
+    networks = own["networks"] = _section(own, "networks")
+    for network in networks.values():
+        for key in ("name", "external", "driver", "driver_opts"):
+            network.pop(key, None)
 
 
-def notices(
-    document: Mapping[str, Any], services: Iterable[str], unseen: Collection[str] = ()
-) -> Iterator[str]:
-    """Yield what the user should know before an `own_copy` starts: what it can change, and what it will not find."""
+def _unfold_bound_volumes(own: Document) -> None:
+    """Turn the mounts of a volume that is a directory of this machine into bind mounts."""
+    volumes = own["volumes"] = _section(own, "volumes")
+    for service in own["services"].values():
+        for index, mount in enumerate(_mounts(service)):
+            if path := _bound_path(volumes.get(mount.get("source", ""), {})):
+                service["volumes"][index] = (
+                    f"{path}:{mount['target']}:{'ro' if mount.get('read_only') else 'rw'}"
+                )
+    for volume in filter(_bound_path, volumes.values()):
+        volume.clear()
+
+
+def notices(document: Mapping[str, Any], services: Iterable[str]) -> Iterator[str]:
+    """Yield what the services of an `own_copy` will not find."""
     volumes = _section(document, "volumes")
-    for source in unseen:
-        yield f"the engine does not see {source}, so the services get a copy, which is removed with them"
     for name in services:
         for mount in _mounts(document["services"][name]):
-            if mount.get("read_only") or unescaped(mount.get("source", "")) in unseen:
-                continue
             source = mount.get("source", "")
-            volume = volumes.get(source, {})
-            if path := source if mount["type"] == "bind" else _bound_path(volume):
-                yield f"{name} can write to your files in {unescaped(path)}"
-            elif _is_existing_storage(volume):
+            if not mount.get("read_only") and _is_existing_storage(volumes.get(source, {})):
                 yield f"{name} gets an empty volume in place of {source}; to use its data, mount it only with :ro"
     for name, network in _section(document, "networks").items():
         if network.get("external"):
-            yield f"the services can reach your containers in the network {network.get('name', name)}"
+            yield f"the services get a new network in place of {network.get('name', name)}, without your containers"
 
 
 def _section(document: Mapping[str, Any], name: str) -> dict[str, Any]:

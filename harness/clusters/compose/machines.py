@@ -29,7 +29,7 @@ from docker.models.containers import Container
 
 from splitbrain.harness.clusters import left_running
 from splitbrain.harness.clusters.compose import isolation
-from splitbrain.harness.clusters.compose.bind_copies import BindCopies, as_copied, mounts_of, unseen_sources
+from splitbrain.harness.clusters.compose.bind_copies import BindCopies, copied_sources
 from splitbrain.harness.clusters.compose.builds import built_images
 from splitbrain.harness.clusters.compose.deployed import Deployed, find_containers, restore, spec_of
 from splitbrain.harness.clusters.compose.fixed_addresses import fix_addresses
@@ -57,7 +57,7 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
-from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_commands import CommandResult
@@ -139,7 +139,6 @@ class ComposeMachines(Machines):
         # conditions of services that it has not started.
         for group in self._deployment.start_order():
             await self._compose(project, document, "up", "--no-start", "--no-deps", *group)
-        await self._call("the volumes could not be inspected", self._refuse_shared_data)
         await self._call("the addresses could not be fixed", lambda: self._fix_addresses(project))
         await self._call("cannot read the output of the nodes", self._attach_all)
         await self._compose(project, document, "up", "--detach", "--no-recreate")
@@ -149,12 +148,8 @@ class ComposeMachines(Machines):
         config = self.plan.config
         document = isolation.own_copy(document_of(*config.compose_files), built_images(*config.compose_files))
         isolation.add_aliases(document, self._deployment, container_names(*config.compose_files))
-        mounts = as_copied(unseen_sources(*config.compose_files))
-        if self.plan.is_detached:
-            isolation.detach(document)
-            mounts += mounts_of(*config.compose_files)
-        if mounts:
-            copies = BindCopies(self._client, project.name, mounts, Path(config.store))
+        if sources := copied_sources(document, *config.compose_files):
+            copies = BindCopies(self._client, project.name, sources, Path(config.store))
             isolation.replace_sources(document, copies.source_of)
         return document
 
@@ -223,25 +218,6 @@ class ComposeMachines(Machines):
         return self._client.containers.list(
             all=True, filters={"label": f"{LABEL}={self._project.name}"}, ignore_removed=True
         )
-
-    def _refuse_shared_data(self) -> None:
-        """Reject a writable mount that a running container also has: two databases would destroy the files."""
-        ours = self._project_containers()
-        our_ids = {other.id for other in ours}
-        users_by_source = {
-            mount["Source"]: other.name
-            for other in self._client.containers.list(ignore_removed=True)
-            for mount in other.attrs["Mounts"]
-            if other.id not in our_ids and mount["RW"]
-        }
-        for container in ours:
-            for mount in container.attrs["Mounts"]:
-                if mount["RW"] and mount.get("Source") in users_by_source:
-                    raise ConfigError(
-                        f"{mount['Source']} is in use by the container {users_by_source[mount['Source']]}, which is "
-                        "running; stop it, or test it as it is: remove --file, and name its containers with "
-                        "--node"
-                    )
 
     def _containers(self) -> dict[str, Container]:
         """Return all containers by node name, including those that are not nodes of the test, such as one-shot jobs."""
@@ -404,6 +380,11 @@ class ComposeMachines(Machines):
         await self._call(
             f"{node} was not paused or resumed",
             lambda: self._deployed_nodes.set_paused(node, is_paused=number == signal.SIGSTOP),
+        )
+
+    async def paused_from_outside(self, node: str) -> str | None:
+        return await self._call(
+            f"{node} could not be inspected", lambda: self._deployed_nodes.paused_from_outside(node)
         )
 
     async def state(self, node: str) -> ProcessState:

@@ -16,9 +16,9 @@ import msgspec
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.bind_mounts import TOO_LARGE, check_bind_mounts, is_too_large
+from splitbrain.harness.clusters.bind_mounts import TOO_LARGE, is_too_large
 from splitbrain.harness.clusters.compose import isolation
-from splitbrain.harness.clusters.compose.bind_copies import unseen_sources
+from splitbrain.harness.clusters.compose.bind_copies import copied_sources
 from splitbrain.harness.clusters.compose.builds import built_images
 from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, find_containers, restore
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
@@ -124,29 +124,21 @@ def check(plan: Plan) -> None:
 
 
 def _prepare_project(plan: Plan) -> None:
-    """Build the images, reject a file that cannot be isolated, and list what the run can change."""
+    """Build the images, reject a file that cannot be isolated, and list what its services will not find."""
     files = plan.config.compose_files
-    isolation.own_copy(document_of(*files), built_images(*files))
-    for source in unseen_sources(*files):
-        if is_too_large(Path(source), Path(plan.config.store)):
+    own = isolation.own_copy(document_of(*files), built_images(*files))
+    for source in map(Path, copied_sources(own, *files)):
+        if source.exists() and is_too_large(source, Path(plan.config.store)):
             raise ConfigError(
-                f"{files[0]} mounts {source}, which the engine does not see, and which has {TOO_LARGE} to copy; "
-                "share it with the engine, or put it into the image"
+                f"{files[0]} mounts {source}, which has {TOO_LARGE} and would be copied for each run; use a volume, "
+                "put it into the image, or share it with the engine and mount it with :ro"
             )
-    if not plan.is_detached:
-        _print_notices(*files)
-        return
-    for name, service in deployment_of(*files).services.items():
-        check_bind_mounts(
-            service.container.mounts, Path(plan.config.store), f"{files[0]}: the service {name}"
-        )
+    _print_notices(*files)
 
 
 @once_per_command
 def _print_notices(*files: Path) -> None:
-    for notice in isolation.notices(
-        document_of(*files), deployment_of(*files).services, unseen_sources(*files)
-    ):
+    for notice in isolation.notices(document_of(*files), deployment_of(*files).services):
         _log(notice)
 
 

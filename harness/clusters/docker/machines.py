@@ -186,7 +186,7 @@ class DockerMachines(Machines):
             self.shim_kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
         )
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, DATA, CONTROL)
-        return variables | self.fuse.environment(DATA)
+        return variables | self.service.secret_variables() | self.fuse.environment(DATA)
 
     async def read_assertions(self, node: str) -> bytes | None:
         return await asyncio.to_thread(
@@ -385,6 +385,12 @@ class DockerMachines(Machines):
             self._dying[node] = await self._call(
                 f"{node} was not killed", lambda: docker_node.begin_kill(self._containers, node)
             )
+
+    async def paused_from_outside(self, node: str) -> str | None:
+        # Our own pauses are signals to the node's processes.
+        return await self._call(
+            f"{node} could not be inspected", lambda: self._containers.name_if_paused(node)
+        )
 
     async def state(self, node: str) -> ProcessState:
         return state_of(

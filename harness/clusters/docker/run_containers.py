@@ -284,6 +284,11 @@ class RunContainers:
         state = self._state(node)
         return state is not None and bool(state["Running"])
 
+    def name_if_paused(self, node: str) -> str | None:
+        """Return the name of a container if the engine has paused it."""
+        state = self._state(node)
+        return self._containers[node].name if state is not None and state["Paused"] else None
+
     def _state(self, node: str) -> dict[str, Any] | None:
         """Return the engine's state of a container; None if it was removed externally."""
         container = self._containers[node]

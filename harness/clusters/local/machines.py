@@ -199,7 +199,9 @@ class LocalMachines(Machines):
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         assert self._net is not None, "the cluster is open"
         argv = command_as_node(self._argv(sys.executable, node, self._data_of(node)), command, timeout_s)
-        return await run_process(self._net.command(node, argv, sees_mounts=self.fuse.is_used))
+        return await run_process(
+            self._net.command(node, argv, sees_mounts=self.fuse.is_used), self.service.secret_variables()
+        )
 
     def _spawn(
         self, command: list[str], log: BinaryIO, environment: Mapping[str, str]
@@ -220,7 +222,7 @@ class LocalMachines(Machines):
         )
         # This variable tells the system under test where to write the outcomes of its own assertions.
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, control_directory)
-        return dict(os.environ) | variables | self.fuse.environment(data)
+        return dict(os.environ) | variables | self.service.secret_variables() | self.fuse.environment(data)
 
     reads_assertions_cheaply = True
 

@@ -6,6 +6,8 @@ That process runs `harness.systems.serving`, which defines the protocol. Each me
     process -> harness    [ID, RESPONSE]                             its response; these come in any order
     process -> harness    [null, [COMMAND_ID, NODE, ARGV, SECONDS]]  the adapter wants a command run on a node
 
+If the adapter has secret options, a first line gives their values, as a JSON object.
+
 Only the harness can run a command on a node. It sends the result back as a request of the kind `COMMAND_RESULT`.
 
 The process is started at the first request, and exits when its standard input closes. If it exits earlier, the run ends
@@ -195,6 +197,9 @@ class Clients:
 
     async def _start(self) -> None:
         self._process = await self._machines.start_clients(self._service.serving_argv())
+        if self._service.secrets:
+            assert self._process.stdin is not None, "a pipe was asked for"
+            self._process.stdin.write(json.dumps(self._service.secrets).encode() + b"\n")
         self._reader = asyncio.create_task(self._read_messages(self._process))
 
     async def _read_messages(self, process: PipedProcess) -> None:

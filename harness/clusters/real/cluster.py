@@ -64,7 +64,6 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._recovery: Recovery | None = None  # the latest result of `recover`, which its caller completes
         self._removed: dict[str, str] = {}  # see `Recovery`
         self._maybe_removed: dict[str, str] = {}
-        self._started_ns = 0  # when the nodes were started, on the loop's monotonic clock
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -112,7 +111,6 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def open(self) -> None:
         machines = self.machines
-        self._started_ns = self._loop.monotonic_ns()
         try:
             (machines.directory / "nodes").mkdir(exist_ok=True)
             await machines.open(self.supervisor.launch)
@@ -258,10 +256,6 @@ class RealCluster(RealTarget, OptionalFeatures):
     async def has_peer_traffic(self, node: str) -> bool | None:
         return await self.machines.has_peer_traffic(node, self.now_ns() / 1e9)
 
-    async def had_startup_traffic(self, node: str) -> bool:
-        within_s = (self._loop.monotonic_ns() - self._started_ns) / 1e9
-        return bool(await self.machines.has_peer_traffic(node, within_s))
-
     async def packets_sent(self, node: str) -> int:
         return await self.machines.packets_sent(node)
 
@@ -270,9 +264,6 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def is_copy_of(self, node: str, others: Collection[str]) -> bool:
         return await self.monitor.readiness.is_copy_of(node, others)
-
-    async def is_leading(self, node: str) -> bool:
-        return self.machines.service.has_leader and node in await self.primaries()
 
     async def restart_after_disk_errors(self) -> bool:
         for disk in self.supervisor.disks.values():
@@ -294,6 +285,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         await self.supervisor.slowness.close()
         for node in self.nodes:
             await loop.close_step(self.supervisor.is_up(node))  # records an exit that was not noticed yet
+            await loop.close_step(self.supervisor.note_outside_pause(node))
             await loop.close_step(self.supervisor.disks[node].note_exposure())
             await loop.close_step(self.supervisor.assertions.collect(node, is_last=True))
         problems = (
@@ -424,7 +416,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         return {
             "is_leaderless": self.monitor.claims.is_leaderless,
             "first_leaders": self.monitor.first_leaders,
-            "assumes_shards": self.monitor.assumes_shards,
+            "has_several_terms": self.monitor.has_several_terms,
         }
 
     def facts(self) -> dict[str, Any]:

@@ -242,6 +242,11 @@ class Machines(ABC):
     async def exit_status(self, node: str) -> str | None:
         """Return how the node's process ended, and update its log; None while it runs."""
 
+    async def paused_from_outside(self, node: str) -> str | None:
+        """Return the name of a node's container, if someone else has paused it."""
+        del node
+        return None
+
     @abstractmethod
     async def state(self, node: str) -> ProcessState:
         """Return the state of a process that has not ended, according to the operating system."""

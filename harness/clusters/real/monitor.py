@@ -96,10 +96,10 @@ class Monitor:
         self._latest_at_s = -math.inf  # when it was obtained
 
     @property
-    def assumes_shards(self) -> bool:
-        """Whether we take the system to be sharded: its adapter leaves that open, and it began with several leaders."""
+    def has_several_terms(self) -> bool:
+        """Whether the system began with several leaders of terms, and its adapter leaves open what that means."""
         return (
-            self._service.may_have_shards
+            not self._service.declares_terms
             and sum(term is not None for term in self.first_leaders.values()) > 1
         )
 
@@ -119,7 +119,7 @@ class Monitor:
             self.first_leaders = leading
             if (
                 is_settled
-                or not self._service.may_have_shards
+                or self._service.declares_terms
                 or all(term is None for term in leading.values())  # no leader has a numbered term
             ):
                 return
@@ -285,6 +285,8 @@ class Monitor:
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
                     if status is not None:
                         self.answered_polls_s[name].append(at_s)
+                    elif self._nodes[name].can_respond:
+                        await self._supervisor.note_outside_pause(name)
                     # The status of a node that is seldom polled may be from before its crash.
                     if self.readiness.may_have_exited(name, None if self._polls_sparingly else status):
                         await self._supervisor.is_up(name)  # so that a crash is recorded with its time
@@ -434,7 +436,7 @@ class Monitor:
         by_role: dict[str | None, list[str]] = {}
         for name in compared:
             by_role.setdefault(roles.get(name), []).append(name)
-        leading = await self.primaries() if self._is_sharded or self.assumes_shards else [leader]
+        leading = await self.primaries() if self._is_sharded or self.has_several_terms else [leader]
         await self.replicas.wait_for_laggards(
             by_role.values(),
             () if self.claims.is_leaderless else leading,

@@ -105,7 +105,7 @@ def _service_of(system: Driver) -> Service:
 
 
 def _check_roles(plan: Plan, service: Service) -> None:
-    for attribute in ("client_roles", "supervised_roles"):
+    for attribute in ("client_roles", "supervised_roles", "holds_no_data"):
         try:
             for role in getattr(service, attribute):
                 layout_of(plan.config, plan.nodes).select(role)

@@ -99,8 +99,10 @@ class Readiness:
         return bool(self.client_nodes)
 
     async def is_copy_of(self, node: str, others: Collection[str]) -> bool:
-        """Return whether a node is the same kind of server as one of these others, which serve clients."""
+        """Return whether a node should hold data, as the same kind of server as one of these that serve."""
         roles, specs = self._machines.layout.roles, self._machines.specs
+        if any(node in self._machines.layout.select(name) for name in self._service.holds_no_data):
+            return False
         if any(roles[node] == roles[other] for other in others):
             return True
         own = specs[node].container

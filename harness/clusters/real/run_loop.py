@@ -136,6 +136,9 @@ class RunLoop:
             self.problems.append(_message(error))
             if not self._has_begun:  # the run has no results in which to report the problem
                 sys.stderr.write(f"{_message(error)}\n")
+        except BaseException:  # a second Ctrl-C
+            watcher.request_cleanup()
+            raise
 
 
 def _log_unless_pipe_broke(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

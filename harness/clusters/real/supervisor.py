@@ -44,7 +44,7 @@ class Supervisor:
 
     Attributes:
         exits: a record of each process that ended although `kill` was not called.
-        problems: an error message for each restart that could not be performed.
+        problems: a message for each restart that could not be performed, and for each pause from outside.
     """
 
     def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
@@ -75,6 +75,13 @@ class Supervisor:
             self.disks[name].process_ended()
             self._record_exit(name, status)
         return node.is_up
+
+    async def note_outside_pause(self, name: str) -> None:
+        """Record a problem if someone else has paused a node's container, so that the system is not blamed."""
+        if container := await self._machines.paused_from_outside(name):
+            problem = f"the container {container} of {name} was paused from outside the run"
+            if problem not in self.problems:
+                self.problems.append(problem)
 
     def _record_exit(self, name: str, status: str) -> None:
         """Note that a node's process has ended without a kill, and apply its restart policy."""

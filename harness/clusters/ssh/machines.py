@@ -74,7 +74,7 @@ class SshMachines(Machines):
         self._scratch = scratch.make(self.plan.config.cluster)
         site = self._site
         await site.open()
-        await site.install(self.shim_kinds)
+        await site.install(self.shim_kinds, self.service.secret_variables())
         if not self.service.is_bundled:  # a bundled server is part of the code just installed
             await asyncio.gather(
                 *(site.pool.call(site.upload_programs, node, self.service.programs) for node in self._names)
@@ -180,7 +180,8 @@ class SshMachines(Machines):
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         argv = command_as_node(self._argv("python3", node, self._data), command, timeout_s)
-        line, pool = shlex.join(["env", f"PYTHONPATH={self._site.directory}/code", *argv]), self._site.pool
+        directory, pool = self._site.directory, self._site.pool
+        line = f". {directory}/secrets; {shlex.join(['env', f'PYTHONPATH={directory}/code', *argv])}"
         return CommandResult.of(*await pool.call(pool.execute, node, line, timeout_s, OUTPUT_BYTES_MAX))
 
     def _environment(self, node: str) -> dict[str, str]:

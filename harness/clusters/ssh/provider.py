@@ -45,7 +45,7 @@ def probe(hosts: tuple[str, ...], key: str | None, known_hosts: str | None) -> A
 async def _probe(site: Site) -> Abilities:
     try:
         await site.open()
-        await site.install(())
+        await site.install((), {})
         results = await asyncio.gather(*(_probe_host(site, node) for node in site.nodes))
         await site.close()
     finally:

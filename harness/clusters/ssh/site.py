@@ -65,6 +65,7 @@ echo
 _START = """
 {tree}; {orphans}
 cd {directory} || exit 1
+. ./secrets
 kill_orphans $(cat orphans 2>/dev/null)
 rm -f exit pid orphans || exit 1
 setsid sh -c '{orphans}
@@ -188,20 +189,22 @@ class Site:
         """Bring `lost_hosts` up to date."""
         await asyncio.gather(*(self.pool.call(watchdog.beat) for watchdog in self._watchdogs.values()))
 
-    async def install(self, kinds: Sequence[str]) -> None:
-        """Copy splitbrain's code, its dependencies, and the shims of these kinds to all hosts."""
+    async def install(self, kinds: Sequence[str], secrets: Mapping[str, str]) -> None:
+        """Copy splitbrain's code, its dependencies, the shims of these kinds, and secret variables to all hosts."""
         # Build first, one after another: hosts with the same Python and architecture then share a cached bundle.
         bundles = {}
         for node in self.nodes:
             facts = self.facts[node]
             bundles[node] = await self.pool.call(_build_bundle, facts.python, facts.machine, tuple(kinds))
         await asyncio.gather(
-            *(self.pool.call(self._install, node, bundles[node], kinds) for node in self.nodes)
+            *(self.pool.call(self._install, node, bundles[node], kinds, secrets) for node in self.nodes)
         )
 
-    def _install(self, node: str, packed: bytes, kinds: Sequence[str]) -> None:
+    def _install(self, node: str, packed: bytes, kinds: Sequence[str], secrets: Mapping[str, str]) -> None:
         libraries = " ".join(str(self.library(kind)) for kind in kinds)
+        exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in secrets.items())
         try:
+            self.pool.run(node, f"umask 077; cat >{self.directory}/secrets", exports.encode())
             self.pool.run(node, f"mkdir {self.directory}/code && tar -xzf - -C {self.directory}/code", packed)
             # Check now that the code can be imported and the shims can be loaded there.
             self.pool.run(

@@ -148,7 +148,8 @@ class ImageMachines(ContainerMachines):
         self._prepared: set[str] = set()  # the nodes whose one-time setup has succeeded
 
     def _order(self, node: str) -> Order:
-        return order_in(self._blueprints[node], self._argv("python3", node, DATA))
+        order = order_in(self._blueprints[node], self._argv("python3", node, DATA))
+        return order.revealed(self.service.secret_variables())
 
     def _command(self, node: str, order: Order, arguments: Sequence[str], directory: str = "") -> Command:
         variables = order.environment | {"PATH": order.search_path()}

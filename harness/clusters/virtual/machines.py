@@ -292,6 +292,7 @@ class VirtualMachines(Machines):
         argv, variables, order = environment.node_launch(self._argv(sys.executable, node, DATA), view)
         variables |= self.fuse.environment(DATA) | self._node_variables(node, DATA)
         if order is not None and not environment.needs_launcher(order, self._data_of(node)):
+            order = order.revealed(variables)
             programs.remove_empty_files(view.real_path(DATA / name) for name in order.remove_if_empty)
             argv, variables = order.commands[0], variables | order.environment
         self.hosts[node].start(
@@ -306,7 +307,7 @@ class VirtualMachines(Machines):
         return {
             SDK_OUTPUT_VARIABLE: str(self._assertion_files[node]),
             "GOMAXPROCS": pick(self.links.streams.stream(f"virtual/go/{node}"), GO_PROCESSORS),
-        }
+        } | self.service.secret_variables()
 
     def _on_site(self, visit: Visit) -> asyncio.Future[None] | None:
         """Pass a system call to `site_listener`, noting whether the node's current process has yet to become ready."""
@@ -320,7 +321,7 @@ class VirtualMachines(Machines):
         """Return a command that runs next to a node's server, with the same user, directory and variables."""
         argv = command_as_node(self._argv(sys.executable, node, DATA), arguments, timeout_s)
         launch = environment.node_launch(argv, self._file_view(node))
-        return Command(launch.argv, launch.variables, str(DATA))
+        return Command(launch.argv, launch.variables | self.service.secret_variables(), str(DATA))
 
     async def read_assertions(self, node: str) -> bytes | None:
         return read_local_assertions(self._views[node].real_path(self._assertion_files[node]))

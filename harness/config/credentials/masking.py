@@ -1,7 +1,7 @@
 """Mask known secrets in text and files that other programs wrote.
 
 Secrets are collected in a process-wide registry (`register`). Masking also finds their common spellings: URL-encoded,
-quoted for Python, a shell or SQL, and escaped in up to three levels of JSON.
+in Base64, quoted for Python, a shell or SQL, and escaped in up to three levels of JSON.
 
 A secret such as `postgres` is also a *public word*: all or part of a common word, or of a name that `declare_public`
 was given. It is masked only where it stands as a credential. Masking it everywhere would reveal it by the gaps, and
@@ -10,7 +10,9 @@ would change failure signatures and the names of failpoint sites.
 
 from __future__ import annotations
 
+import base64
 import functools
+import math
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -230,3 +232,12 @@ def _spellings_of(secret: str) -> Iterator[str]:
             text.replace("'", "''"),  # quoted for SQL
         )
         yield from (quote(data), quote(data, safe=""), quote_plus(data))  # URL-encoded
+    yield from _in_base64(secret.encode(errors="replace"))
+
+
+def _in_base64(data: bytes) -> Iterator[str]:
+    """Yield the digits that these bytes alone determine, at each place in a longer text such as `user:password`."""
+    for offset in range(3):
+        first, end = math.ceil(8 * offset / 6), 8 * (offset + len(data)) // 6
+        yield base64.b64encode(bytes(offset) + data).decode()[first:end]
+        yield base64.urlsafe_b64encode(bytes(offset) + data).decode()[first:end]

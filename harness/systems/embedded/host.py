@@ -147,9 +147,15 @@ def _create_durably(directory: Path) -> Path:
     return directory
 
 
+def _secrets() -> dict[str, object]:
+    from splitbrain.nemesis.linux.programs import secrets_in  # noqa: PLC0415 - slow to import, and seldom needed
+
+    return secrets_in(os.environ)
+
+
 def main(place: str, address: str, index: int) -> None:
     """Open the store, and serve each connection on a thread."""
-    system = load_adapter(place)
+    system = load_adapter(place, _secrets)
     assert isinstance(system, Embedded), "only such an adapter starts this program"
     if index + 1 < system.processes:
         _wait_for_port(address, system.port + index + 1, system.ready_timeout_s)

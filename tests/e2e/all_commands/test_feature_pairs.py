@@ -45,9 +45,7 @@ def test_a_pair_of_features(case, seed, tmp_path):
     output = done.stdout + done.stderr
     assert done.returncode in (0, 1, 2, 254), output
     assert not is_green_without_a_seed(case, done), output
-    if case.has_idle_partner:
-        assert "never answered a client" in output
-    elif case.bug != "none":
+    if case.bug != "none":
         assert done.returncode != 0, output
     elif done.returncode != 0:
         assert done.returncode != 1, output

@@ -93,7 +93,8 @@ def test_delays_and_timeouts_grow_with_the_times():
     ("arguments", "count"),
     [
         ({"faults": ("kill:n1",)}, 3),
-        ({"faults": ("mix(kill,latency:50ms)",)}, 0),
+        ({"faults": ("mix(kill,latency:50ms)",)}, 3),
+        ({"faults": ("duplicate:10%",)}, 3),
         ({"check": "recovery"}, 0),
         ({"check": "mine.py:InTime"}, 0),
         ({"cluster": "local"}, 0),

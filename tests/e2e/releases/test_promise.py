@@ -18,11 +18,15 @@ BREAKS = {
     "`unfelt` to `inapplicable_faults`": ["splitbrain.System.unfelt"],
     "`calls_kernel` to `bypasses_libc`": ["splitbrain.System.calls_kernel"],
     "`look_timeout_s` to `status_timeout_s`": ["splitbrain.System.look_timeout_s"],
+    "Remove `--assume-fixed-primary`": [
+        "setting *assume?fixed?primary",
+        "splitbrain.Config.assume_fixed_primary",
+    ],
     "`api.md` no longer lists": [
         f"splitbrain.{owner}.{member}"
         for owner, members in {
             "Budget": "before_reading seconds_left started*",
-            "Config": "assume_fixed_primary cluster_kind compose_files covered_sites has_* is_scenario repeat*",
+            "Config": "cluster_kind compose_files covered_sites has_* is_scenario repeat*",
             "Plan": "*_* disk profile reseed revision",
             "Ran": "broken_at checks crashed_at_us injections late model orders record with_checks*",
             "Sim": "capture claims conditions expected_crashes programs",

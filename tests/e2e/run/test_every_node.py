@@ -55,22 +55,22 @@ def test_evidence_is_what_a_node_sends(run, cluster, adapter, code, is_named):
     ("adapter", "code"),
     [("Shards", 0), ("UnusedShard", 2), ("DeclaredUnusedShard", 0), ("DeclaredDetached", 2)],
 )
-def test_a_shard_without_a_key_in_use_passes_unless_it_looks_like_a_dead_replica(run, adapter, code):
+def test_a_shard_without_a_key_in_use_must_be_declared(run, adapter, code):
     done = run(adapter, "--keys", 1, "--time-limit", 1)
     assert done.returncode == code, done.stdout
-    assert ("set `serves_with_majority = False`" in done.stdout) == (code == 2)
+    assert ("holds_no_data" in done.stdout) == (code == 2)
     assert "waited for a majority" not in done.stdout  # these nodes never talk to each other
 
 
 @pytest.mark.parametrize("cluster", ["virtual", pytest.param("local", marks=pytest.mark.system)])
 @pytest.mark.parametrize(
     ("adapter", "code"),
-    [("WarmStandbys", 0), ("ColdStandbys", 2), pytest.param("WarmBehindDriver", 0, marks=LONG)],
+    [("WarmStandbys", 2), ("ColdStandbys", 2), pytest.param("WarmBehindDriver", 2, marks=LONG)],
 )
-def test_a_copy_before_the_cluster_was_ready_is_evidence(run, cluster, adapter, code):
+def test_a_copy_before_the_cluster_was_ready_is_no_evidence(run, cluster, adapter, code):
     done = run(adapter, "--keys", 1, "--time-limit", 1, cluster=cluster)
     assert done.returncode == code, done.stdout
-    assert ("n2, n3 talked to other nodes only before" in done.stdout) == (code == 0)
+    assert "holds_no_data" in done.stdout
 
 
 def test_probes_reach_a_shard_that_has_the_even_numbers(run):
@@ -109,7 +109,7 @@ def test_every_report_of_a_night_names_the_silent_nodes(cli, tmp_path, adapter, 
     ("adapter", "nodes", "code", "not_ok"),
     [
         ("Standbys", 3, 0, {"every node": "skipped", "stale reads": "skipped"}),
-        ("WarmBehindDriver", 3, 0, {"every node": "skipped", "stale reads": "skipped"}),
+        ("WarmBehindDriver", 3, 2, {"every node": "unknown", "stale reads": "skipped"}),
         ("Standbys", 1, 0, {"stale reads": "skipped"}),
         ("Detached", 3, 2, {"every node": "unknown", "stale reads": "skipped"}),
         ("DetachedBehindDriver", 3, 2, {"every node": "unknown", "stale reads": "skipped"}),

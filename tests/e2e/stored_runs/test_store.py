@@ -227,3 +227,21 @@ def test_what_cannot_be_done(cli, store, args, told):
     result = cli("store", args[0], "--store", store, *args[1:])
     assert result.returncode == 254
     assert told in result.stderr
+
+
+def test_folders_and_reports_of_the_user_are_left_alone(cli, tmp_path):
+    mine = {"results.json": '{"p99": 4}', "samples.csv": "1\n" * 5000, "users.columns": "id,name"}
+    folders = [tmp_path / "store/benchmarks", tmp_path / "nightly/runs/benchmarks"]
+    for folder in folders:
+        folder.mkdir(parents=True)
+        for name, text in mine.items():
+            (folder / name).write_text(text)
+            os.utime(folder / name, (0, 0))
+    (tmp_path / "nightly/summary.md").write_text("my notes")
+    (tmp_path / "splitbrain.toml").write_text("runs = 1\n[suites.r]\ntime_limit_s = 3\nrate_hz = 10\n")
+    assert cli("store", "prune", "--passes", 0, cwd=tmp_path).returncode == 0
+    assert "summary.md would be replaced" in cli("nightly", "--jobs", 1, "--seed", 1, cwd=tmp_path).stderr
+    (tmp_path / "nightly/summary.md").unlink()
+    assert cli("nightly", "--jobs", 1, "--seed", 1, cwd=tmp_path).returncode == 0
+    for folder in folders:
+        assert {file.name: file.read_text() for file in folder.iterdir()} == mine

@@ -77,28 +77,21 @@ def test_a_promise_of_a_majority_is_not_measured_as_a_fixed_primary(run):
 
 
 @pytest.mark.parametrize(
-    ("adapter", "is_guessed"),
-    [
-        ("Shards", True),
-        ("DeclaredShards", False),
-        pytest.param("PromisingShards", False, marks=pytest.mark.long),
-    ],
+    ("adapter", "code"),
+    [("Shards", 2), ("DeclaredShards", 0), pytest.param("PromisingShards", 0, marks=pytest.mark.long)],
 )
-def test_a_pass_names_its_guess_and_no_declaration_shortens_its_outage(run, tmp_path, adapter, is_guessed):
+def test_shards_must_be_declared_and_no_declaration_shortens_an_outage(run, tmp_path, adapter, code):
     done = run(adapter, *pause(tmp_path, "n2"), "--rate", 10)
-    assert done.returncode == 0, done
-    assert done.stdout.count("assumed to have shards") == is_guessed
-    assert ("add `serves_with_majority = True` to the adapter (if not" in done.stdout) == is_guessed
-    outage_s = float(re.search(r"outage +no \w+ of key .* for ([\d.]+) s", done.stdout)[1])
-    assert outage_s > 10
+    assert done.returncode == code, done
+    assert ("`serves_with_majority = False`" in done.stdout) == (code == 2)
+    assert code or float(re.search(r"outage +no \w+ of key .* for ([\d.]+) s", done.stdout)[1]) > 10
     assert stored(tmp_path, "results.json")["design"]["has_shards"] == (adapter != "PromisingShards")
 
 
 def test_a_promise_of_a_majority_says_nothing_about_terms(run):
     done = run("PromisingShardsWithTerms", "--fault", "none", "--time-limit", 3)
-    assert done.returncode == 0, done
-    assert "election safety was not checked" in done.stdout
-    assert "add `has_unique_terms = True`" in done.stdout
+    assert done.returncode == 2, done
+    assert "`has_unique_terms = False`" in done.stdout
 
 
 def test_the_restart_of_a_fault_plan_gets_the_time_that_it_needs(run, tmp_path):

@@ -105,5 +105,5 @@ def case_of_matrix(rng, folder, seed):
     command = rng.choice(MATRIX_COMMANDS)
     # A budget would make the verdict depend on the machine's speed.
     cases = (draw_case(rng, bug, command)._replace(budget="", accepts=False) for _ in range(100))
-    case = next(case for case in cases if case.is_possible() and not case.has_idle_partner)
+    case = next(case for case in cases if case.is_possible())
     return Input(Project(case, folder).prepare(seed), TRUTH_OF_BUGS[bug], f"the case {case}")

@@ -108,11 +108,6 @@ class Case(NamedTuple):
     def __str__(self):
         return ", ".join(str(value) for value in self if value)
 
-    @property
-    def has_idle_partner(self):
-        """Released programs have this form, so it may pass; see `harness.run.node_evidence`."""
-        return (self.bug, self.nodes, self.driver) == ("detached", 2, "DiscoversPrimary")
-
     def is_possible(self):
         for (factor, value), needs in NEEDS.items():
             if getattr(self, factor) != value:

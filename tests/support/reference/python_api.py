@@ -29,7 +29,7 @@ ONLY_MEMBERS = {
     "Host": {"name", "address", "storage", "files", "exits", "skew_us", "signal"},
     "Plan": {"version", "seed", "config", "nodes", "network", "ops", "faults", "final", "liveness"},
     "Budget": {"configurations", "bytes_max", "seconds"},
-    "Config": {*splitbrain.Config.__struct_fields__, "replace"} - {"assume_fixed_primary", "covered_sites"},
+    "Config": {*splitbrain.Config.__struct_fields__, "replace"} - {"covered_sites"},
     "Ran": {"seed", "valid", "lines", "ops", "faults", "notes", "trace", "events", "error", "reached", "nodes",
             "sim_seconds", "assert_valid"},
 }  # fmt: skip

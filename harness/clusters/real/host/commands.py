@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.systems.node_commands import OUTPUT_BYTES_MAX, CommandResult
 from splitbrain.nemesis.linux import children, tree
 
 
-async def run_process(argv: Sequence[str]) -> CommandResult:
+async def run_process(argv: Sequence[str], variables: Mapping[str, str] | None = None) -> CommandResult:
     """Run a process to its end. It is killed with its children if it writes too much, or the caller is cancelled."""
     process = await children.start(
-        *argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        *argv,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        env={**os.environ, **(variables or {})},
     )
 
     def kill() -> None:

@@ -39,7 +39,7 @@ BOUND = {"driver_opts": {"type": "none", "o": "bind", "device": "/srv/data"}}
         ({"name": "mine", "external": True}, "ro", {"name": "mine", "external": True}, ""),
         (NFS, "rw", {}, "db gets an empty volume in place of data"),
         (NFS | {"name": "mine"}, "ro", NFS, ""),
-        (BOUND | {"name": "mine"}, "rw", BOUND, "db can write to your files in /srv/data"),
+        (BOUND | {"name": "mine"}, "rw", {}, ""),
     ],
 )
 def test_existing_volumes_are_only_read_or_are_announced(volume, mode, expected, notice):
@@ -60,7 +60,7 @@ def test_references_to_a_renamed_container_follow_it():
     db, api, sidecar = own["services"].values()
     assert db == {"networks": {"default": {"aliases": ["db", "db.net", "shop-db", "shop-db.net"]}}}
     assert "shop-api-1" in api["networks"]["default"]["aliases"]
-    assert (api["links"], api["external_links"], api["volumes_from"]) == (["db:sql"], ["other"], ["db:rw"])
+    assert (api["links"], api.get("external_links"), api["volumes_from"]) == (["db:sql"], None, ["db:rw"])
     assert sidecar == {"network_mode": "service:db"}
     assert own["networks"] == {"default": {}}
 
@@ -68,7 +68,7 @@ def test_references_to_a_renamed_container_follow_it():
 def test_the_output_of_compose_1_becomes_valid_input():
     service = {"dns": ["::1", "::1"], "command": ["-v", "-v"], "ports": [{"published": "1-2", "target": 3}]}
     own = isolation.own_copy({"services": {"db": service}}, {})
-    assert own["services"]["db"] == {"dns": ["::1"], "command": ["-v", "-v"], "ports": ["1-2:3/tcp"]}
+    assert own["services"]["db"] == {"dns": ["::1"], "command": ["-v", "-v"]}
 
 
 def test_writing_to_the_volumes_of_another_container_is_rejected():
@@ -76,7 +76,7 @@ def test_writing_to_the_volumes_of_another_container_is_rejected():
         isolation.own_copy({"services": {"db": {"volumes_from": ["container:mine:rw"]}}}, {})
 
 
-def test_a_detached_copy_has_no_connection_to_the_machine():
+def test_a_copy_has_no_connection_to_the_machine():
     service = {"ports": ["80:80"], "pull_policy": "always", "volumes": ["/a$$b:/data:z", "bound:/more"]}
     document = {
         "services": {"db": service},
@@ -84,11 +84,10 @@ def test_a_detached_copy_has_no_connection_to_the_machine():
         "volumes": {"bound": BOUND},
     }
     own = isolation.own_copy(document, {})
-    isolation.detach(own)
-    isolation.replace_sources(own, {"/a$b": "/copy/a$b"}.get)
+    isolation.replace_sources(own, lambda path: f"/copy{path}")
     assert set(own["services"]["db"]) == {"volumes"}
-    assert own["services"]["db"]["volumes"][0] == "/copy/a$$b:/data:rw"
-    assert (own["networks"], own["volumes"]) == ({"x": {"internal": False}}, {"bound": {}})
+    assert own["services"]["db"]["volumes"] == ["/copy/a$$b:/data:rw", "/copy/srv/data:/more:rw"]
+    assert (own["networks"], own["volumes"]) == ({"x": {}}, {"bound": {}})
 
 
 def test_what_compose_5_prints_but_cannot_read_is_rewritten():

@@ -62,6 +62,7 @@ def test_on_local(server, tmp_path):
 def test_over_ssh(server, tmp_path):
     site = Site(SimpleNamespace(ask=lambda _, script: subprocess.check_output(["sh", "-c", script])))
     site.directory = tmp_path
+    (tmp_path / "secrets").touch()
 
     site.start("n1", server.argv, {})
     until((tmp_path / "exit").exists)

@@ -89,7 +89,7 @@ def test_equal_hosts_share_one_build_of_the_shims(monkeypatch):
     site = Site(mock.Mock(hosts=dict.fromkeys(["n1", "n2", "n3"]), call=call))
     site.facts = dict.fromkeys(site.nodes, HostFacts("", "x86_64", "3.11", "", ()))
     monkeypatch.setattr(site, "_install", mock.Mock())
-    asyncio.run(site.install(["clock"]))
+    asyncio.run(site.install(["clock"], {}))
     assert builds == [("3.11", "x86_64", ("clock",))]
 
 

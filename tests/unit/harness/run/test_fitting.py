@@ -138,6 +138,7 @@ def test_one_slow_election_does_not_set_the_failover_time(later_s, typical_s):
 
     measuring = object.__new__(calibration._Calibration)
     measuring._served_within, measuring._scope = served_within, Scope(paused=("n1",))
+    measuring._spared = ()
     cluster = measuring._cluster = mock.AsyncMock(client_nodes=("n1", "n2", "n3"))
     cluster.leader.return_value = "n1"
     assert asyncio.run(measuring._typical_failover_s(8.5)) == typical_s

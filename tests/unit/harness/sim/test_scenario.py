@@ -254,4 +254,5 @@ def test_operations_that_nobody_answered_or_checked_are_no_silent_pass():
     found = recorded("register", ("write", 1), ("read", None))
     assert (found.valid, found.lines[0][:40]) == ("unknown", "none of the 2 operations was answered, s")
     found = recorded(None, ("write", 1, None), ("read", None, 7))
-    assert found.notes == ("no model has checked the recorded operations; set sim.model, see docs/models.md",)
+    assert found.valid == "invalid"
+    assert recorded(None, ("write", 1, None), ("read", None, 1)).valid == "valid"

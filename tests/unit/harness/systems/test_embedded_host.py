@@ -74,7 +74,7 @@ def test_a_mistake_in_open_ends_the_first_start_but_no_restart(monkeypatch, tmp_
         raise Started
 
     monkeypatch.setattr(os, "_exit", sys.exit)
-    monkeypatch.setattr(host, "load_adapter", lambda _place: Mistaken())
+    monkeypatch.setattr(host, "load_adapter", lambda *_: Mistaken())
     monkeypatch.setattr(socket, "create_server", create_server)
     for ending in (SystemExit, Started):
         monkeypatch.chdir(tmp_path)

@@ -6,7 +6,9 @@ from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict import availability
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.nemesis.plan.faults import Disk, Kill
+from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.target import LinkRule, Ruleset
 
 S = 1_000_000_000
 
@@ -74,3 +76,10 @@ def test_refused_writes_after_a_disk_error_get_their_own_advice(kind, is_advised
     figures, outages = availability.measure(spans, faults, 60 * S), availability.outages_of(spans, 60 * S)
     lines = availability.explain_excessive_outages(figures, outages, faults, 60 * S, kind)
     assert ("fatal_errors" in lines[-1]) == is_advised
+
+
+def test_a_delay_lasts_until_its_last_packet_arrives():
+    slow = fault("latency-1", 3, 5)
+    slow.impact = Impact("slow", rules=Ruleset({("n1", "n2"): LinkRule(delay_ms=50_000)}))
+    _, lines = judged([1, 59], 60, [slow])
+    assert "active during 90% of the outage" in lines[1]

@@ -1,18 +1,20 @@
 """A system's design is decided in one module, where a declaration wins."""
 
 import ast
+import re
 from pathlib import Path
 
 import pytest
 
 from splitbrain import Config, harness
 from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.verdict.design import design_of, guess_of
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.verdict.design import design_of, undeclared_shards
 from tests.support import in_sync
 
 RAW_SIGNS = (
     "first_leaders",
-    "assumes_shards",
+    "has_several_terms",
     "serves_with_majority",
     "facts.is_leaderless",
     "claims.is_leaderless",
@@ -44,15 +46,17 @@ def test_only_a_promise_requires_a_majority_of_an_unusual_cluster(adapter, is_en
 
 
 @pytest.mark.parametrize(
-    ("adapter", "first", "last", "unchecked"),
+    ("adapter", "claims", "lacking"),
     [
-        ("InSync", ["n1"], ["n2"], ""),
-        ("InSync", ["n1"], ["n1", "n2"], "each bare majority"),
-        ("InSync", ["n1", "n2"], [], "the progress of a majority"),
-        ("InSync", ["n1", "n2", "n3"], [], "the progress of a majority"),
-        ("Promising", ["n1", "n2"], ["n1", "n2"], ""),
-        ("DeclaredShards", ["n1", "n2"], ["n1", "n2"], ""),
+        ("InSync", {"n1": 3}, []),
+        ("InSync", {"n1": None, "n2": None}, ["serves_with_majority"]),
+        ("InSync", {"n1": 3, "n2": 3}, ["has_unique_terms", "serves_with_majority"]),
+        ("Promising", {"n1": None, "n2": None}, []),
+        ("DeclaredShards", {"n1": None, "n2": None}, []),
+        ("DeclaredShards", {"n1": 3, "n2": 3}, []),
+        ("Promising", {"n1": 3, "n2": 3}, ["has_unique_terms"]),
     ],
 )
-def test_a_guess_is_named_if_it_has_switched_off_a_check(adapter, first, last, unchecked):
-    assert guess_of(design(adapter, *first), last).partition(" was not checked")[0] == unchecked
+def test_several_leaders_need_declarations(adapter, claims, lacking):
+    service = system_of(Config(cluster="virtual", system=f"{in_sync.__file__}:{adapter}")).service
+    assert re.findall(r"`(\w+) = False`", undeclared_shards(service, claims, is_leaderless=False)) == lacking

@@ -175,7 +175,6 @@ def test_a_node_that_may_have_left_does_not_count():
     "excuse",
     [
         {"adapter": "Patient"},
-        {"adapter": "NeedsAll"},
         {"failover_s": 1.5},
         {"restart_s": 5},
         {"liveness_bound_s": 15},
@@ -281,12 +280,6 @@ def longest_outage(*arguments, **keywords):
         ([(19, 35, faults.Loss(aim="all", nodes=NODES, probability=0.3))], {}, "delayed or lost"),
         ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=60_000))], {}, "an earlier fault"),
         ([(26, 27, KILL)], {}, "anew after each further fault"),
-        (
-            [],
-            {"failover_s": 0},
-            "the primary is fixed; to fail a long outage without faults, add `stall_bound_s",
-        ),
-        ([], {"adapter": "NeedsAll"}, "serves_with_majority = False; to fail"),
         ([], {"tries": lambda _, node: node != "n2"}, "did not keep trying every node"),
     ],
 )
@@ -343,3 +336,9 @@ def test_no_outage_is_claimed_only_after_a_search():
 def test_the_raft_store_names_the_option_that_waives_its_limit(name, value):
     search = Stalls([], Config(system_options={name: value}), RunRecord(nodes=NODES))
     assert name in search.expectation.why_no_bound
+
+
+@pytest.mark.parametrize("design", [{"adapter": "NeedsAll"}, {"failover_s": 0}])
+def test_any_design_must_serve_while_all_nodes_are_healthy(design):
+    assert [check.valid for check in progress(outage, **design).check()] == ["invalid"]
+    assert progress(outage, (19, 35, KILL), **design).check() == ()

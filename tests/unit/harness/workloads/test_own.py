@@ -104,7 +104,7 @@ def test_what_has_one_meaning_is_taken(place, tmp_path):
 
 def test_a_generator_that_drives_the_run_needs_no_other_operations(place, tmp_path):
     config = splitbrain.Config(workload=place(operations("return []")), faults=(), time_limit_s=1.0, seed=1)
-    live = splitbrain.run(
-        config, store_in=tmp_path, generator=(splitbrain.generators.ask("read", "x") for _ in range(9))
-    )
+    ask = splitbrain.generators.ask
+    steps = (ask("read", "x") if index else ask("write", "x", 1) for index in range(9))
+    live = splitbrain.run(config, store_in=tmp_path, generator=steps)
     assert (live.valid, live.ops) == ("valid", 9)
