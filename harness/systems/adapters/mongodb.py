@@ -214,27 +214,30 @@ class MongoDB(System):
         return (self._collection(db).find_one({"_id": key}) or {}).get("v")
 
     def write(self, db: Client, key: str, value: Any) -> None:
+        """Replace the document. Without `_id` in the replacement, that is replicated even if the value stays."""
         self._collection(db).replace_one({"_id": key}, {"v": value}, upsert=True)
 
     def delete(self, db: Client, key: str) -> None:
         """Delete a document. There is no `scan`, because only a read of one document is linearizable."""
         is_deleted = self._collection(db).delete_one({"_id": key}).deleted_count
-        if not is_deleted and self._read_after_no_match(db, key) is not None:
+        if not is_deleted and self._read_unchanged(db, key) is not None:
             raise Aborted("nothing matched, but a later read did")
 
     def cas(self, db: Client, key: str, old: Any, new: Any) -> bool:
+        if old == new:
+            return bool(self._read_unchanged(db, key) == old)
         if self._update_if(db, key, old, new):
             return True
-        if self._read_after_no_match(db, key) == old:
+        if self._read_unchanged(db, key) == old:
             raise Aborted("nothing matched, but a later read did")
         return False
 
-    def _read_after_no_match(self, db: Client, key: str) -> Any:
-        """An update that matches nothing is not replicated, so it may have seen the stale data of a deposed primary."""
+    def _read_unchanged(self, db: Client, key: str) -> Any:
+        """Read for an update that changes nothing. That is not replicated, so a deposed primary would confirm it."""
         try:
             return self.read(db, key)
         except PyMongoError as error:
-            raise Aborted(f"nothing matched, and that could not be confirmed: {error}") from None
+            raise Aborted(f"nothing was changed, and the value could not be read: {error}") from None
 
     def _update_if(self, db: Client, key: str, old: Any, new: Any) -> bool:
         if old is not None:

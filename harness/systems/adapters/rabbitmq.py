@@ -29,8 +29,11 @@ MNESIA_BASE={node.data}/mnesia
 LOGS=-
 SERVER_ADDITIONAL_ERL_ARGS="-setcookie splitbrain -kernel net_ticktime 8 +S 2 +sbwt none +sbwtdcpu none +sbwtdio none"
 """
-QUORUM = {"x-queue-type": "quorum"}
+#: By default, RabbitMQ 4 drops a message after 20 deliveries, which failed dequeues and drains would use up. Only that
+#: version takes -1 for no limit.
+QUORUM = {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000_000}
 DRAINED_MAX = 100_000
+PREFETCH_MAX = 0xFFFF  # AMQP has 16 bits for it
 ACKNOWLEDGE_S = 0.1  # messages are acknowledged only if this much of the operation's timeout is left
 
 
@@ -116,21 +119,44 @@ def _take(channel: Any, key: str, limit: int) -> list[Any]:
     The history does not record the result of an operation that has timed out, so its messages would look lost. Such
     messages are left unacknowledged, and RabbitMQ delivers them again.
     """
-    elements: list[Any] = []
-    last_tag = None
     try:
-        channel.queue_declare(key, durable=True, arguments=QUORUM)
-        while len(elements) < limit:
+        ready_count = channel.queue_declare(key, durable=True, arguments=QUORUM).method.message_count
+        batch_size = min(ready_count, limit, PREFETCH_MAX)
+        messages = _consume(channel, key, batch_size) if batch_size > 1 else []
+        while len(messages) < limit:  # only a get shows that the queue is empty
             method, _, body = channel.basic_get(key)
+            _require_time_left()
             if method is None:
                 break
-            elements.append(decode_value(body))
-            last_tag = method.delivery_tag
+            messages.append((method.delivery_tag, body))
     except pika.exceptions.AMQPError as error:
         raise Refused(f"nothing was acknowledged: {error!r}") from error
-    if time_left_s() < ACKNOWLEDGE_S:
-        raise Refused("nothing was acknowledged, because the operation timed out")
-    if last_tag is not None:
+    elements = [decode_value(body) for _, body in messages]
+    _require_time_left()
+    if messages:
+        last_tag, _ = messages[-1]
         with contextlib.suppress(pika.exceptions.AMQPError):
             channel.basic_ack(last_tag, multiple=True)
     return elements
+
+
+def _consume(channel: Any, key: str, count: int) -> list[tuple[int, bytes]]:
+    """Return the tags and bodies of exactly `count` messages, without a round trip for each.
+
+    The server sends no more than those, so none is on its way back to the queue when a later get finds that empty.
+    """
+    messages = []
+    channel.basic_qos(prefetch_count=count)
+    for method, _, body in channel.consume(key, inactivity_timeout=ACKNOWLEDGE_S / 2):
+        _require_time_left()
+        if method is not None:
+            messages.append((method.delivery_tag, body))
+        if len(messages) == count:
+            break
+    channel.cancel()
+    return messages
+
+
+def _require_time_left() -> None:
+    if time_left_s() < ACKNOWLEDGE_S:
+        raise Refused("nothing was acknowledged, because the operation timed out")

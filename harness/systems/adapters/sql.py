@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
-from psycopg import Connection, errors
+from psycopg import Connection, IsolationLevel, errors
+from psycopg.pq import TransactionStatus
 from psycopg.types.json import Jsonb
 
-from splitbrain.harness.systems.adapters.sql_table import SqlSystem
+from splitbrain.harness.systems.adapters.db_api import LEVELS, level_in
+from splitbrain.harness.systems.adapters.sql_table import SqlSystem, StatementResult
 
 CREATE_TABLE = "create table if not exists kv (key text primary key, value jsonb)"
 INSERT = "insert into kv (key, value) values (?, ?) on conflict "
+#: Matches a statement for which the isolation level matters. Some others, such as VACUUM, cannot be in a transaction.
+_USES_ROWS = re.compile(r"(?i)\s*(select|insert|update|delete|merge|with)\b")
 
 
 class Db(Connection[Any]):
@@ -33,14 +37,20 @@ def open_connection(
     user: str = "postgres",
     database: str = "postgres",
 ) -> Db:
-    """Open a connection in autocommit mode; `servers` is libpq's `target_session_attrs`."""
+    """Open a connection in autocommit mode; `servers` is libpq's `target_session_attrs`.
+
+    The session gets no state, neither a default level nor prepared statements. A pooler such as PgBouncer would drop
+    that, or pass it on to its other clients. So each BEGIN names the level.
+    """
+    level = level_in(isolation)
+    if isolation and not level:
+        raise ValueError(f"the isolation level {isolation!r} is none of: {', '.join(LEVELS)}")
     conninfo = f"host={address} port={port} user={user} dbname={database} target_session_attrs={servers}"
-    escaped = re.sub(r"\\? ", r"\\ ", isolation)  # in libpq's `options`, a space needs a backslash
-    isolation_option = f"-c default_transaction_isolation={escaped}" if isolation else None
     db = Db.connect(
-        f"{conninfo} connect_timeout={max(2, round(timeout_s))}", autocommit=True, options=isolation_option
+        f"{conninfo} connect_timeout={max(2, round(timeout_s))}", autocommit=True, prepare_threshold=None
     )
     db.timeout_s = timeout_s
+    db.isolation_level = IsolationLevel[level.upper().replace(" ", "_")] if level else None
     return db
 
 
@@ -71,6 +81,13 @@ class Sql(SqlSystem):
 
     def transaction(self, db: Db) -> AbstractContextManager[Any]:  # type: ignore[override]
         return db.transaction()
+
+    def _run_sql(self, db: Db, statement: str, *values: Any) -> StatementResult:
+        """Give a single statement a transaction of its own, since it would run at the server's default level."""
+        is_single = db.info.transaction_status == TransactionStatus.IDLE
+        needs_level = is_single and db.isolation_level and _USES_ROWS.match(statement)
+        with db.transaction() if needs_level else nullcontext():
+            return super()._run_sql(db, statement, *values)
 
     def _column_value(self, value: Any) -> Jsonb:
         return Jsonb(value)

@@ -2,7 +2,8 @@
 
 The SQLSTATEs in `ROLLBACK_STATES`, a deadlock of MySQL and a busy SQLite count as rollbacks. Transactions keep the
 isolation level of the driver or the session, unless `begin` has options of its own. On PostgreSQL, MySQL and servers
-with their dialects, `splitbrain verify` reads the level back, and fails if it is weaker than the one that was set.
+with their dialects, `splitbrain verify` reads the level back, and fails if it is weaker than the one that was set:
+in `begin`, in the driver, or in an attribute `isolation`.
 """
 
 from __future__ import annotations
@@ -29,7 +30,9 @@ SETUP_TIMEOUT_S = 10.0
 TABLE = re.compile(r"\b(?:kv\.)?kv\b", re.IGNORECASE)
 
 
-class _Result(NamedTuple):
+class StatementResult(NamedTuple):
+    """The rows that a statement has returned, and the number that it has changed."""
+
     rows: list[Any]
     changed_rows: int
 
@@ -113,11 +116,13 @@ class SqlTable(Transactions):
         with self.transaction(db):
             self.write(db, key, [*(self.read(db, key) or ()), element])
 
-    def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
+    def _run_sql(self, db: Any, statement: str, *values: Any) -> StatementResult:
         is_embedded = hasattr(self, "session")
         cursor = db_api.execute(db, self._on_own_table(statement), values, is_embedded=is_embedded)
         # An embedded driver may run a statement only when its rows are fetched.
-        return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor, statement), -1)
+        return StatementResult(
+            list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor, statement), -1
+        )
 
     def _change_rows(self, db: Any, statement: str, *values: Any) -> None:
         with self.transaction(db):
@@ -235,7 +240,8 @@ class SqlSystem(SqlTable, System):
             with self.transaction(db):
                 return db_api.level_in(self._run_sql(db, query).rows)
 
-        requested = db_api.level_in(self.begin) or db_api.level_of(db)
+        option = getattr(self, "isolation", "")
+        requested = db_api.level_in(self.begin) or db_api.level_of(db) or db_api.level_in(option)
         for query in _LEVEL_QUERIES:
             with contextlib.suppress(Exception):  # it belongs to another dialect
                 if all(levels := [reported(query), reported(query)]):
@@ -256,7 +262,7 @@ class SqlSystem(SqlTable, System):
             raise RuntimeError(f"the driver's rowcount is {count!r} after a change of one key; define `cas`")
         return count == 1
 
-    def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
+    def _run_sql(self, db: Any, statement: str, *values: Any) -> StatementResult:
         must_commit = not (
             client_state().get(_IN_TRANSACTION) or self._has_known_driver or db_api.is_autocommit(db)
         )
@@ -266,7 +272,7 @@ class SqlSystem(SqlTable, System):
                     db.commit()  # a rollback must not undo what `connect` has set
                     client_state()[_COMMITTED] = db
                 cursor = db_api.execute(db, self._on_own_table(statement), values)
-                result = _Result(db_api.rows_of(cursor, statement), cursor.rowcount)
+                result = StatementResult(db_api.rows_of(cursor, statement), cursor.rowcount)
                 self._counts_rows |= result == ([], 1)
                 if must_commit:
                     db.commit()

@@ -11,17 +11,36 @@ from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
+from kazoo.protocol.serialization import Connect
 
 from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.http import open_socket, url_host
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Node
+from splitbrain.harness.systems.contract import Node, Refused
 from splitbrain.harness.systems.damaged_values import decode_value
 
 #: A session's timeout is this multiple of the lease's TTL. Followers report their clients' activity to the leader only
 #: periodically, so the leader may count the timeout from a time before the last renewal.
 SESSION_TTLS = 2
 SETUP_TIMEOUT_S = 10.0
+
+
+class _Client(KazooClient):  # type: ignore[misc]
+    """Notes the session timeout that the server grants, which kazoo only logs."""
+
+    granted_ms = 0
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        invoke = self._connection._invoke  # noqa: SLF001 - kazoo has no public way
+
+        def invoke_and_note(timeout_s: float, request: Any, **keywords: Any) -> Any:
+            response = invoke(timeout_s, request, **keywords)
+            if isinstance(request, Connect):
+                self.granted_ms = response[0].time_out
+            return response
+
+        self._connection._invoke = invoke_and_note  # noqa: SLF001
 
 
 @dataclass
@@ -154,7 +173,14 @@ class Znodes(Leases, OneKey):
         timeout_s = SESSION_TTLS * ttl_ms / 1000
         # A second connection to the same server. `hosts` has (host, port) pairs; `client_id` is (session id, password).
         client = self._client(zk.hosts[0][0], zk.hosts[0][1], timeout_s)
-        return Session(client, client.client_id[0], timeout_s)
+        session = Session(client, client.client_id[0], timeout_s)
+        if client.granted_ms < int(timeout_s * 1000):  # the lease could end early, and the server be blamed
+            session.end()
+            raise Refused(
+                f"sessions last {client.granted_ms} ms, not {SESSION_TTLS * ttl_ms}; "
+                "raise the server's maxSessionTimeout, or lower the option ttl_ms"
+            )
+        return session
 
     def put_with(self, _zk: KazooClient, key: str, value: Any, lease: Session) -> None:
         """Replace the key by an ephemeral znode of the lease's session."""
@@ -208,6 +234,6 @@ def _end_later(session: Session) -> None:
 
 
 def _start_client(address: str, timeout_s: float, **login: Any) -> KazooClient:
-    zk = KazooClient(address, timeout_s, **login)
+    zk = _Client(address, timeout_s, **login)
     zk.start(timeout_s)
     return zk

@@ -151,6 +151,14 @@ def test_a_mongodb_cas_that_matches_nothing_is_a_mismatch_only_if_a_read_confirm
             system.cas(None, "k", 1, 3)
 
 
+@pytest.mark.parametrize("linearizable_read", [1, 2])
+def test_a_mongodb_cas_to_the_same_value_is_decided_by_a_read(linearizable_read):
+    system = adapters.system_at("mongodb")
+    system._update_if = lambda *_: True
+    system.read = lambda *_: linearizable_read
+    assert system.cas(None, "k", 1, 1) == (linearizable_read == 1)
+
+
 def test_a_pysyncobj_snapshot_holds_the_values():
     registers = importlib.import_module(f"{adapters.__name__}.pysyncobj_node").Registers()
     registers.values["k"] = 1
