@@ -11,7 +11,8 @@ import pymysql
 from pymysql.constants import ER
 
 from splitbrain.harness.systems.adapters.mysql import MariaDB, execute
-from splitbrain.harness.systems.contract import Node, Refused
+from splitbrain.harness.systems.adapters.sql_table import StatementResult
+from splitbrain.harness.systems.contract import Aborted, Node, Refused
 
 #: The start script, modelled on Galera's own service file. On a restart, it first runs InnoDB's recovery to learn the
 #: node's position in the cluster's history. Only the very first start of the first node bootstraps a new cluster.
@@ -172,6 +173,21 @@ class Galera(MariaDB):
             ER.UNKNOWN_COM_ERROR,
         )
         return is_without_quorum or super().is_refusal(error)
+
+    def _run_sql(self, db: Any, statement: str, *values: Any) -> StatementResult:
+        """Trust a reported rollback only if the node still has a quorum, which a read shows.
+
+        A commit that meets a conflict and loses its quorum also gets the error of a deadlock. Its changes may have
+        reached the other nodes by then, which decide without this one.
+        """
+        try:
+            return super()._run_sql(db, statement, *values)
+        except Aborted as rollback:
+            try:
+                super()._run_sql(db, self.select_sql, "")
+            except (Aborted, pymysql.MySQLError) as error:
+                raise ConnectionError(f"a rollback could not be confirmed: {error}") from rollback
+            raise
 
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
         """Compare with a read first, which waits until the node has applied all earlier commits.
