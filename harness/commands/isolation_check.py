@@ -66,7 +66,10 @@ def compare_levels(requested: str, reported: Sequence[str]) -> Finding:
     expected = requested or reported[0]
     weakest = min(reported, key=LEVELS.index)
     if LEVELS.index(weakest) < LEVELS.index(expected):
-        why = f"{expected} was set, but a transaction ran at {weakest}; set the level for the session, in `connect`"
+        remedy = (
+            "name the level in `begin`, or set it for the session in `connect` if no pooler is in between"
+        )
+        why = f"{expected} was set, but a transaction ran at {weakest}; {remedy}"
         return Finding(WHAT, "wrong", why)
 
     detail = f"the server reports {weakest}"
