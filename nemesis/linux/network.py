@@ -585,6 +585,8 @@ class Network:
             found = interfaces.parse(output)
         except ValueError:
             raise NetworkError(f"the interfaces of {node} cannot be read from {output[:200]!r}") from None
+        if known.address.startswith("127."):  # an ssh host that is this machine
+            found.devices[known.address] = "lo"
         if not known.devices:
             if known.address not in found.devices:
                 raise NetworkError(f"{node} has no device with the address {known.address}")

@@ -7,6 +7,7 @@ import pytest
 
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.run_containers import FAULT_CAPABILITIES, RunContainers
+from splitbrain.harness.clusters.ssh.connections import Pool, parse_host
 
 IMAGE = "splitbrain-test-sshd"
 NODES = ("n1", "n2", "n3")
@@ -15,9 +16,6 @@ NODES = ("n1", "n2", "n3")
 @pytest.fixture(scope="module")
 def ssh_hosts(tmp_path_factory, engine):
     """Three machines; options that name them, and a pool to look around with."""
-    pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
-    from splitbrain.harness.clusters.ssh.connections import Pool, parse_host  # noqa: PLC0415 - needs paramiko
-
     directory = tmp_path_factory.mktemp("ssh")
     engine.images.build(
         path=str(Path(__file__).parent / "sshd"), tag=IMAGE, rm=True, buildargs={"BASE": images.node_image()}
@@ -39,13 +37,16 @@ def start_hosts(box, directory):
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
     addresses = box.make_network(NODES)
     for node in NODES:
-        box.create(
-            node, IMAGE, ["/usr/sbin/sshd", "-D", "-e"], address=addresses[node], cap_add=FAULT_CAPABILITIES
-        )
+        # n3 is awkward: it allows few sessions, and its login prints a line.
+        sshd = ["/usr/sbin/sshd", "-D", "-e", "-o", f"MaxSessions={2 if node == 'n3' else 10}"]
+        box.create(node, IMAGE, sshd, address=addresses[node], cap_add=FAULT_CAPABILITIES)
         box.start(node)
         run_in = box._containers[node].exec_run
         script = f"echo '{key.with_suffix('.pub').read_text().strip()}' > /home/tester/.ssh/authorized_keys"
         assert run_in(["sh", "-c", script], user="tester")[0] == 0
+        if node == "n3":
+            script = "echo 'echo Welcome' >/home/tester/.bashrc && usermod -s /bin/bash tester"
+            assert run_in(["sh", "-c", script])[0] == 0
         host_key = run_in(["cat", "/etc/ssh/ssh_host_ed25519_key.pub"])[1].decode().split()[:2]
         with known.open("a") as file:
             file.write(f"{addresses[node]} {' '.join(host_key)}\n")

@@ -52,7 +52,7 @@ def left_on(hosts):
     script = (
         "find /tmp/splitbrain-* -ls 2>/dev/null; "
         "for process in /proc/[0-9]*; do tr '\\0' ' ' <$process/cmdline 2>/dev/null; echo; done "
-        "| grep -e '^python3 -m [r]aft' -e '^python3 -[S]c' -e '[n]emesis'; "
+        "| grep -e '^python3 -m [s]plitbrain' -e '^python3 -[S]c' -e '[n]emesis'; "
         "sudo env PATH=/usr/sbin:/sbin:/bin:/usr/bin sh -c '"
         "tc qdisc show dev eth0 | grep 5b:; iptables -w -t mangle -S | grep SPLITBRAIN'; true"
     )
@@ -157,7 +157,7 @@ def test_a_host_that_hears_nothing_any_more_cleans_up(hosts, tmp_path, monkeypat
 #: Signals the sshd that is the parent of the watchdog, and spares the connection through which the test looks around.
 SIGNAL_SESSION = """
 for process in /proc/[0-9]*; do
-  grep -qsa 'echo gon[e]' $process/cmdline || continue
+  grep -saoE '[A-Za-z0-9+/=]{{99,}}' $process/cmdline | base64 -d 2>/dev/null | grep -q 'echo gon[e]' || continue
   parent=$(awk '/^PPid/ {{print $2}}' $process/status)
   if grep -qs '^sshd' /proc/$parent/comm; then kill -{name} $parent; echo $parent; fi
 done
@@ -256,6 +256,7 @@ def test_a_kill_is_over_when_all_processes_of_the_node_are_gone(hosts):
         child += b"os.symlink(f'/proc/{os.getpid()}', 'child'); time.sleep(999)"
         site.pool.put("n1", site.directory / "child.py", child)
         site.pool.put("n1", site.directory / "node.sh", b"python3 child.py & wait")
+        site.pool.put("n1", site.directory / "secrets", b"")
         site.start("n1", ["sh", "node.sh"], {})
 
         def has_child():
@@ -344,6 +345,37 @@ def test_hosts_are_known_by_their_names_in_the_configuration_of_ssh(hosts, tmp_p
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("settings", "works"),
+    [
+        ("IdentityFile {home}/locked\nIdentitiesOnly yes", True),
+        ("IdentityFile {key}.pub\nIdentitiesOnly yes", True),
+        ("IdentityAgent {home}/agent", True),
+        ("IdentityFile {home}/other\nIdentitiesOnly yes", False),
+        ("IdentityFile {home}/locked\nIdentityAgent none", False),
+    ],
+)
+def test_the_keys_of_an_agent_are_used_as_ssh_uses_them(hosts, tmp_path, monkeypatch, settings, works):
+    names, (key, known), _ = hosts
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/config").write_text(settings.format(home=tmp_path, key=key))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("SSH_AUTH_SOCK", str(tmp_path / "agent"))
+    with contextlib.ExitStack() as stack:
+        agent = stack.enter_context(subprocess.Popen(["ssh-agent", "-D", "-a", tmp_path / "agent"]))
+        stack.callback(agent.terminate)
+        assert eventually((tmp_path / "agent").exists)
+        script = f"ssh-add {key}; cp -p {key} locked; ssh-keygen -p -a 1 -P '' -N phrase -f locked; "
+        subprocess.run(
+            ["sh", "-ec", script + "ssh-keygen -qt ed25519 -N '' -f other"], cwd=tmp_path, check=True
+        )
+        if settings.startswith("IdentityAgent"):
+            monkeypatch.delenv("SSH_AUTH_SOCK")
+        pool = stack.enter_context(contextlib.closing(pool_for(["n1"], [names["n1"]], None, known)))
+        with contextlib.nullcontext() if works else pytest.raises(SetupError, match="authentication failed"):
+            assert pool.run("n1", "whoami") == b"tester\n"
+
+
 def test_a_port_in_use_is_told_in_the_words_of_the_node(hosts, tmp_path):
     listener = hosts[2].open_channel("n2", "exec python3 -m http.server 8000")
     try:

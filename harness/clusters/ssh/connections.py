@@ -3,18 +3,23 @@
 Rules of this module
     1. Host keys are checked against known_hosts, and an unknown one is rejected unless the configuration of ssh
        allows it: an impostor would receive the commands for `sudo`.
-    2. At most `CHANNELS_MAX` commands run on a host at a time. sshd allows ten sessions per connection, and the other
-       six are reserved: four for long-running programs, such as the watchdog and the log stream of `site`, and two for
-       idle shells that wait for the next command (`harness.clusters.ssh.shell`).
+    2. At most `CHANNELS_MAX` commands run on a host at a time, beside a few long-running programs and idle shells.
+       That fits sshd's default of ten sessions. If it allows fewer, further connections are opened.
     3. A broken connection is reopened by its next user, with one attempt, unless the host was given up.
     4. Every wait has a timeout. paramiko blocks, so it runs in a bounded pool of threads.
+    5. A command is a script for `sh`, whatever the login shell is. What the login prints is skipped.
 """
 
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
+import errno
 import functools
+import logging
+import shlex
+import shutil
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,6 +30,7 @@ from typing import Any, TypeVar
 import paramiko
 
 from splitbrain.harness.clusters.ssh.hosts import PORT, Host, parse_host
+from splitbrain.harness.clusters.ssh.keys import Keys
 from splitbrain.harness.clusters.ssh.known_hosts import HostKeyError, KnownHosts
 from splitbrain.harness.clusters.ssh.shell import Shells
 from splitbrain.harness.errors import ConfigError, SetupError
@@ -36,6 +42,11 @@ COMMAND_TIMEOUT_S = 30.0
 OUTPUT_POLL_S = 0.02
 CHANNELS_MAX = 4
 THREADS_MAX = 64
+EXTRA_CONNECTIONS_MAX = 12  # for each host
+GREETING_BYTES_MAX = 64 << 10  # what a login may print
+_START_MARK = "splitbrain-starts"
+
+logging.getLogger("paramiko").addHandler(logging.NullHandler())  # it also logs the errors that it raises
 
 
 class CommandError(RuntimeError):
@@ -61,6 +72,7 @@ class Pool:
             except OSError as error:
                 raise ConfigError(f"{file}: {error.strerror}; fix --ssh-known-hosts") from None
         self._clients: dict[str, Any] = {}
+        self._extra_clients: dict[str, list[Any]] = {node: [] for node in hosts}  # see rule 2
         self._given_up: set[str] = set()
         self._locks = {node: threading.Lock() for node in hosts}
         self._channel_limits = {node: threading.BoundedSemaphore(CHANNELS_MAX) for node in hosts}
@@ -108,8 +120,12 @@ class Pool:
     def give_up(self, node: str) -> None:
         """Close a host's connection for good. The commands that wait for it fail at once."""
         self._given_up.add(node)
-        with contextlib.suppress(Exception):
-            self._clients[node].close()
+        self._disconnect(node)
+
+    def _disconnect(self, node: str) -> None:
+        for client in filter(None, (self._clients.get(node), *self._extra_clients[node])):
+            with contextlib.suppress(Exception):
+                client.close()
 
     @contextlib.contextmanager
     def _connection(self, node: str) -> Iterator[Any]:
@@ -132,11 +148,8 @@ class Pool:
         client = paramiko.SSHClient()
         client.set_missing_host_key_policy(known_hosts)
         try:
-            # A key that the user gave is the only one tried. Otherwise try the host's keys from the configuration of
-            # ssh, the default keys, and the agent, unless that configuration restricts the host to its own keys.
             client.connect(
-                host.name, host.port, host.user, key_filename=self._key or [*host.keys] or None,
-                allow_agent=self._key is None and not (host.keys_only and host.keys), look_for_keys=self._key is None,
+                host.name, host.port, host.user, auth_strategy=Keys(host, self._key),
                 timeout=CONNECT_TIMEOUT_S, banner_timeout=CONNECT_TIMEOUT_S, auth_timeout=CONNECT_TIMEOUT_S,
                 channel_timeout=COMMAND_TIMEOUT_S, transport_factory=Transport,
             )  # fmt: skip
@@ -152,9 +165,11 @@ class Pool:
         if isinstance(error, HostKeyError):
             return str(error)
         if isinstance(error, paramiko.AuthenticationException):
-            return (
-                f"authentication failed; install a key with: ssh-copy-id {port_option}{host.user}@{host.name}"
-            )
+            unusable = "".join(f"{why}; " for why in getattr(error, "unusable", ()))
+            login = f"{port_option}{host.user}@{host.name}"
+            return f"authentication failed; {unusable}install a key with: ssh-copy-id {login}"
+        if isinstance(error, paramiko.ssh_exception.IncompatiblePeer):
+            return f"{error}; splitbrain connects with paramiko, so let sshd allow an algorithm that paramiko has"
         errors = list(getattr(error, "errors", {}).values())  # paramiko has one error for each address
         first_error = errors[0] if errors else error
         reason = getattr(first_error, "strerror", None) or str(error) or type(error).__name__
@@ -162,23 +177,50 @@ class Pool:
 
     def close(self) -> None:
         """Close all connections, and wait for the threads."""
-        for client in self._clients.values():
-            with contextlib.suppress(Exception):
-                client.close()
+        for node in self.hosts:
+            self._disconnect(node)
         self._threads.shutdown(wait=True)
 
     # -- commands -----------------------------------------------------------------------------------------------
 
     def open_channel(self, node: str, command: str) -> Any:
         """Start a command; the channel is its input and output. The caller closes it."""
+        script = base64.b64encode(f"echo {_START_MARK}\n{command}".encode()).decode()
         with self._connection(node) as client:
-            transport = client.get_transport()
-            if transport is None:  # another thread has just closed the client
-                raise EOFError
-            channel = transport.open_session(timeout=CONNECT_TIMEOUT_S)
+            channel = self._open_session(node, client)
             channel.settimeout(COMMAND_TIMEOUT_S)
-            channel.exec_command(command)
+            channel.exec_command(
+                f"exec sh -c 'eval \"$(echo {script} | base64 -d)\"'"
+            )  # the same in every shell
+            greeting = bytearray()
+            while not greeting.endswith(f"{_START_MARK}\n".encode()):
+                if not (byte := channel.recv(1)) or len(greeting) > GREETING_BYTES_MAX:
+                    channel.close()
+                    self.require_connection(node)
+                    said = (greeting[-200:] or channel.recv_stderr(200)).decode(errors="replace").strip()
+                    raise SetupError(
+                        f"cluster 'ssh': {self.hosts[node].shown} runs no commands ({said!r}); the login needs a shell"
+                    )
+                greeting += byte
         return channel
+
+    def _open_session(self, node: str, first_client: Any) -> Any:
+        extra = self._extra_clients[node]
+        for client in (first_client, *extra):
+            transport = client.get_transport()
+            with contextlib.suppress(
+                paramiko.SSHException
+            ):  # it is closed, or has all the sessions that sshd allows
+                if transport is not None:
+                    return transport.open_session(timeout=CONNECT_TIMEOUT_S)
+        self.require_connection(node)
+        if len(extra) < EXTRA_CONNECTIONS_MAX:
+            extra.append(client := self._open(self.hosts[node]))
+            with contextlib.suppress(paramiko.SSHException):
+                return client.get_transport().open_session(timeout=CONNECT_TIMEOUT_S)
+        raise SetupError(
+            f"cluster 'ssh': {self.hosts[node].shown} refuses a session; raise its sshd's MaxSessions"
+        )
 
     def run(self, node: str, command: str, stdin: bytes = b"") -> bytes:
         """Run a shell command in a new session, and return its standard output.
@@ -265,10 +307,7 @@ class Pool:
 
     def put(self, node: str, path: PurePosixPath, data: bytes) -> None:
         """Write a file on a host."""
-        with self._channel_limits[node], self._connection(node) as client, client.open_sftp() as sftp:
-            sftp.get_channel().settimeout(COMMAND_TIMEOUT_S)
-            with sftp.open(str(path), "w") as file:
-                file.write(data)
+        self.run(node, f"cat >{shlex.quote(str(path))}", data)
 
     def get(self, node: str, path: PurePosixPath, local_file: Path) -> None:
         """Copy a file that only grows from a host to the local path `local_file`.
@@ -276,10 +315,15 @@ class Pool:
         That is not truncated first, so it keeps what an earlier copy has brought if this one fails.
         """
         local_file.touch()
-        with self._channel_limits[node], self._connection(node) as client, client.open_sftp() as sftp:
-            sftp.get_channel().settimeout(COMMAND_TIMEOUT_S)
-            with local_file.open("r+b") as copy:
-                sftp.getfo(str(path), copy)
+        with (
+            self._channel_limits[node],
+            self._connection(node),
+            local_file.open("r+b") as copy,
+            contextlib.closing(self.open_channel(node, f"cat {shlex.quote(str(path))}")) as channel,
+        ):
+            shutil.copyfileobj(channel.makefile("rb"), copy)
+            if channel.recv_exit_status():
+                raise OSError(errno.EIO, f"{path} cannot be read on {node}")
 
 
 def _read_to_end(receive: Callable[[int], bytes]) -> bytes:

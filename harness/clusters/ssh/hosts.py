@@ -36,6 +36,7 @@ class Host(NamedTuple):
         known_hosts: the files of `UserKnownHostsFile` and `GlobalKnownHostsFile` that exist.
         key_alias: `HostKeyAlias`: the name under which its host key is known.
         accepts_new_key: `StrictHostKeyChecking` allows a host key that is not known yet.
+        agent: `IdentityAgent`: the agent's socket; "" for no agent, and None for the usual one.
     """
 
     user: str
@@ -47,11 +48,13 @@ class Host(NamedTuple):
     known_hosts: tuple[str, ...] = ()
     key_alias: str = ""
     accepts_new_key: bool = False
+    agent: str | None = None
 
     @property
     def shown(self) -> str:
         """The host in the form `user@name[:port]`, for messages."""
-        return f"{self.user}@{self.name}" + (f":{self.port}" if self.port != PORT else "")
+        name = f"[{self.name}]" if ":" in self.name else self.name
+        return f"{self.user}@{name}" + (f":{self.port}" if self.port != PORT else "")
 
 
 def parse_host(text: str) -> Host:
@@ -59,13 +62,17 @@ def parse_host(text: str) -> Host:
 
     >>> parse_host("raft@db1:2222=10.0.0.1")[:4]
     ('raft', 'db1', 2222, '10.0.0.1')
+    >>> parse_host("raft@::1")[1:3], parse_host("raft@[::1]:2222")[1:3]
+    (('::1', 22), ('::1', 2222))
 
     Raises:
         ConfigError: it is not of that form, or can only be reached through another host.
     """
     login, _, address = text.partition("=")
     user, _, alias_and_port = login.rpartition("@")
-    alias, _, port = alias_and_port.partition(":")  # the alias is the host's name as the user wrote it
+    # The alias is the host's name as the user wrote it. An IPv6 address needs brackets before a port.
+    parts = re.fullmatch(r"(?:\[(.+)\]|([^:]*))(?::([^:]*))?", alias_and_port)
+    alias, port = (parts[1] or parts[2], parts[3] or "") if parts else (alias_and_port, "")
     if not alias or alias.startswith("-") or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
         raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
     if not (shutil.which("ssh") and shutil.which("ssh-keygen")):
@@ -97,7 +104,12 @@ def parse_host(text: str) -> Host:
         keys_only=setting("identitiesonly") == "yes",
         known_hosts=tuple(dict.fromkeys(_known_hosts_files(known_hosts, host, alias))),
         accepts_new_key=setting("stricthostkeychecking") in (*_OFF, "accept-new"),
+        agent=_agent_socket(setting("identityagent", "SSH_AUTH_SOCK"), host, alias),
     )
+
+
+def _agent_socket(name: str, host: Host, alias: str) -> str | None:
+    return {"SSH_AUTH_SOCK": None, "none": ""}.get(name, _expanded(name, host, alias))
 
 
 def _known_hosts_files(names: str, host: Host, alias: str) -> Iterator[str]:
@@ -113,14 +125,19 @@ def _known_hosts_files(names: str, host: Host, alias: str) -> Iterator[str]:
 
 
 def _existing_files(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
-    """Expand the tokens of ssh_config(5) in file names, and leave out missing files, as ssh does."""
+    """Leave out missing files, as ssh does."""
+    # Unlike those of `Path`, the functions of `os.path` accept an unknown user, and a name that is too long.
+    return tuple(filter(os.path.isfile, (_expanded(path, host, alias) for path in paths)))
+
+
+def _expanded(path: str, host: Host, alias: str) -> str:
+    """Expand the tokens of ssh_config(5) in a file name."""
     tokens = {
         "%": "%", "d": str(Path.home()), "h": host.name, "n": alias, "p": str(host.port), "r": host.user,
         "u": getpass.getuser(), "i": str(os.getuid()), "k": host.key_alias or alias,
     }  # fmt: skip
-    expanded = (re.sub("%(.)", lambda match: tokens.get(match[1], match[0]), path) for path in paths)
-    # Unlike those of `Path`, these functions accept an unknown user, and a name that is too long.
-    return tuple(filter(os.path.isfile, map(os.path.expanduser, map(os.path.expandvars, expanded))))
+    expanded = re.sub("%(.)", lambda match: tokens.get(match[1], match[0]), path)
+    return os.path.expanduser(os.path.expandvars(expanded))  # noqa: PTH111
 
 
 def _settings_from_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:

@@ -35,7 +35,6 @@ from splitbrain.harness.clusters.real.host import bundle, scratch
 from splitbrain.harness.clusters.real.host.process import describe_shell_exit
 from splitbrain.harness.clusters.real.machines import LostHost
 from splitbrain.harness.clusters.ssh.connections import COMMAND_TIMEOUT_S, CommandError, Pool
-from splitbrain.harness.clusters.ssh.hosts import Host
 from splitbrain.harness.clusters.ssh.watchdog import Watchdog
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import tree
@@ -58,6 +57,12 @@ for place in {places}; do
   echo '#!/bin/sh' >$trial; chmod 700 $trial; $trial 2>/dev/null && printf '%s ' $place; rm -f $trial
 done
 echo
+"""
+
+# Prints the first IPv4 address of the interface at which this ssh connection has arrived.
+_ADDRESS_SCRIPT = f"""
+{SBIN}; set -- $SSH_CONNECTION; set -- $(ip -o address show to ${{3%\\%*}})
+set -- $(ip -o -4 address show dev "$2"); echo ${{4%/*}}
 """
 
 # A shell remains as the node's parent, and writes its exit status to the file `exit`. Before that, it writes its
@@ -174,7 +179,7 @@ class Site:
             sudo = "sudo -n"
         else:
             sudo = "false"  # as a prefix, this makes every command that needs root fail
-        self.facts[node] = HostFacts(sudo, machine, python, _address(host), tuple(places.split()))
+        self.facts[node] = HostFacts(sudo, machine, python, _address(self.pool, node), tuple(places.split()))
 
     def _start_watchdog(self, node: str) -> None:
         facts = self.facts[node]
@@ -397,18 +402,18 @@ def _copy_to_file(channel: Any, local_file: Path) -> None:
             copy.flush()
 
 
-def _address(host: Host) -> str:
-    """Return the IP address at which the other nodes reach a host."""
+def _address(pool: Pool, node: str) -> str:
+    """Return the IPv4 address at which the other nodes reach a host."""
+    host = pool.hosts[node]
     if host.address:
         return host.address
-    try:
-        first_result = socket.getaddrinfo(host.name, None, socket.AF_INET)[0]
-        socket_address = first_result[4]  # (IP address, port)
-        return str(socket_address[0])
-    except OSError as error:
-        raise SetupError(
-            f"cluster 'ssh': {host.name} has no address ({error.strerror}); fix --node or /etc/hosts"
-        ) from None
+    with contextlib.suppress(OSError):
+        return str(socket.getaddrinfo(host.name, None, socket.AF_INET)[0][4][0])
+    if address := pool.run(node, _ADDRESS_SCRIPT).decode().strip():
+        return address
+    raise SetupError(
+        f"cluster 'ssh': {host.shown} has no IPv4 address for its node; give one as --node HOST=ADDRESS"
+    )
 
 
 @functools.cache
