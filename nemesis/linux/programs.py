@@ -44,6 +44,9 @@ SCRIPT_BYTES_MAX = 1 << 16
 # As the name of a program, this stands for the Docker image's entry point; `nemesis.linux.launcher` fills it in.
 ENTRY_POINT = "<entry point>"
 SECRETS_VARIABLE = "SPLITBRAIN_SECRETS"  # a JSON object; other users can read a command line, but not this
+ADDRESSES_VARIABLE = "SPLITBRAIN_ADDRESSES"  # of all nodes, separated by commas
+#: The ends of the lines that say how a command of `prepare` has ended, once it has failed.
+RETRIES, HAS_RECOVERED = "has failed, and is tried again", "has now succeeded"
 PREPARED = ".splitbrain-prepared"  # the marker file of rule 1
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
@@ -147,8 +150,9 @@ def run(order: Order) -> int:
     order = order.revealed(os.environ)
     directory = Path(order.directory)
     directory.mkdir(parents=True, exist_ok=True)
-    os.chdir(directory)
+    _enter(directory)
     os.environ.update({**order.environment, "PATH": order.search_path()})
+    os.environ.update(proxy_exemptions(os.environ, os.environ.get(ADDRESSES_VARIABLE, "")))
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # orphans stay in the node's process tree
     if order.user and os.geteuid() == 0:
         _appear_as_user(order.user)
@@ -157,13 +161,34 @@ def run(order: Order) -> int:
     if not Path(PREPARED).exists():
         _prepare(order)
     remove_empty_files(map(Path, order.remove_if_empty))
-    os.chdir(order.working_directory)
+    _enter(Path(order.working_directory))
     os.environ[FELT_VARIABLE] = "1"  # only now, so that the `prepare` commands do not count
     if CLOCK_VARIABLE in os.environ:
         _trace_clock(order)
     if len(order.commands) == 1:
         _exec(order.commands[0])
     return _run_group(order.commands)
+
+
+def _enter(directory: Path) -> None:
+    os.chdir(directory)
+    if "PWD" in os.environ:  # some programs trust it
+        os.environ["PWD"] = str(Path.cwd())
+
+
+def proxy_exemptions(variables: Mapping[str, str], addresses: str) -> dict[str, str]:
+    """Return the variables that keep a proxy from these addresses: its traffic would pass by our network faults.
+
+    >>> proxy_exemptions({"HTTP_PROXY": "http://proxy", "no_proxy": ".corp"}, "10.0.0.1")["NO_PROXY"]
+    '.corp,localhost,127.0.0.1,10.0.0.1'
+    """
+    exemptions = {}
+    if addresses and any(name.lower().endswith("_proxy") for name in variables):
+        for name in ("no_proxy", "NO_PROXY"):
+            given = variables.get(name) or variables.get(name.swapcase(), "")
+            extended = f"{given},localhost,127.0.0.1,{addresses}".lstrip(",")
+            exemptions[name] = given if given == "*" else extended
+    return exemptions
 
 
 def remove_empty_files(files: Iterable[Path]) -> None:
@@ -253,13 +278,17 @@ def _prepare(order: Order) -> None:
         Path(name).write_text(text, encoding="utf-8")
     deadline = time.monotonic() + PREPARE_TIMEOUT_S
     for command in order.prepare:
+        has_failed = False
         while (code := _start(command).wait()) != 0:
             if time.monotonic() > deadline:
                 sys.exit(
                     f"{' '.join(command)} still fails after {PREPARE_TIMEOUT_S:g} s, with exit code {code}"
                 )
-            sys.stderr.write(f"{command[0]} has failed, and is tried again\n")
+            sys.stderr.write(f"{command[0]} {RETRIES}\n")
+            has_failed = True
             time.sleep(RETRY_PAUSE_S)
+        if has_failed:
+            sys.stderr.write(f"{command[0]} {HAS_RECOVERED}\n")
     # Sync the marker last, so that it cannot survive a power loss without the files.
     if DISK_VARIABLE in os.environ:
         _sync([Path(), *Path().rglob("*")])

@@ -175,7 +175,7 @@ def test_an_adapter_that_installs_nothing_may_use_any_program_of_the_image(tmp_p
 
     check("perl")
     with pytest.raises(
-        SplitbrainError, match=r"needs the program absent, .* give --binaries DIR or --image NAME"
+        SplitbrainError, match=r"needs the program absent, .* add `packages = .* or give --image NAME"
     ):
         check("absent")
     assert labelled() == []

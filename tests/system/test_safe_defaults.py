@@ -105,6 +105,7 @@ def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster):
 
 def test_compose_works_on_copies_and_publishes_no_port(cli, tmp_path, engine):
     (tmp_path / "data").mkdir()
+    (tmp_path / "data").chmod(0o777)
     with socket.create_server(("127.0.0.1", 0)) as taken:  # publishing this port would fail
         service = {
             "image": images.node_image(),
@@ -117,3 +118,16 @@ def test_compose_works_on_copies_and_publishes_no_port(cli, tmp_path, engine):
         options = ("--cluster", "compose", "--file", "compose.yaml", *QUIET.split())
         done = cli("run", "--system", f"{DB}:Single", *options, cwd=tmp_path)
     assert (done.returncode, list((tmp_path / "data").iterdir())) == (0, []), done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("adapter", "code", "text"),
+    [("Curious", 0, "VALID"), ("CloneFails", 255, "`prepare` did not succeed on n2, n3 (last output:")],
+)
+def test_the_start_of_a_node(cli, tmp_path, monkeypatch, adapter, code, text):
+    monkeypatch.setenv("PWD", str(tmp_path))
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
+    options = ("--cluster", "local", "--fault", "none", "--time-limit", 1, "--rate", 50)
+    done = cli("run", "--system", f"{DB}:{adapter}", *options, cwd=tmp_path)
+    said = done.stdout + done.stderr
+    assert (done.returncode, text in said) == (code, True), said

@@ -186,6 +186,7 @@ class DockerMachines(Machines):
             self.shim_kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
         )
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, DATA, CONTROL)
+        variables |= self._launcher_variables()
         return variables | self.service.secret_variables() | self.fuse.environment(DATA)
 
     async def read_assertions(self, node: str) -> bytes | None:

@@ -91,5 +91,5 @@ def check_programs(client: Engine, system: Driver, nodes: Sequence[str]) -> None
     if missing:
         raise ConfigError(
             f"the system {system.name} needs the program {missing[0]}, and its adapter names no package that "
-            "installs it in a container; give --binaries DIR or --image NAME"
+            'installs it in a container; add `packages = ["NAME"]` with its Debian package, or give --image NAME'
         )

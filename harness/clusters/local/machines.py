@@ -200,7 +200,8 @@ class LocalMachines(Machines):
         assert self._net is not None, "the cluster is open"
         argv = command_as_node(self._argv(sys.executable, node, self._data_of(node)), command, timeout_s)
         return await run_process(
-            self._net.command(node, argv, sees_mounts=self.fuse.is_used), self.service.secret_variables()
+            self._net.command(node, argv, sees_mounts=self.fuse.is_used),
+            self.service.secret_variables() | self._launcher_variables(),
         )
 
     def _spawn(
@@ -222,6 +223,7 @@ class LocalMachines(Machines):
         )
         # This variable tells the system under test where to write the outcomes of its own assertions.
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, control_directory)
+        variables |= self._launcher_variables()
         return dict(os.environ) | variables | self.service.secret_variables() | self.fuse.environment(data)
 
     reads_assertions_cheaply = True

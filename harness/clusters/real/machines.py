@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import os
 import shutil
 import signal
 from abc import ABC, abstractmethod
@@ -191,10 +192,13 @@ class Machines(ABC):
 
     async def start_clients(self, argv: Sequence[str]) -> PipedProcess:
         """Start the clients' process where it reaches the nodes."""
+        # An external cluster may be reachable only through the user's proxy.
+        own = "" if self.plan.config.cluster_kind.is_external else ",".join(self.addresses().values())
+        variables = os.environ | programs.proxy_exemptions(os.environ, own)
         with self.log_file("clients").open("ab") as log:
             return await children.start(
                 *self.client_command(argv), stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=log,
-                start_new_session=True, limit=LINE_BYTES_MAX,
+                start_new_session=True, limit=LINE_BYTES_MAX, env=variables,
             )  # fmt: skip
 
     def kill_clients(self, process: PipedProcess) -> None:
@@ -282,6 +286,10 @@ class Machines(ABC):
         """Return the processes of a node that are visible from here."""
         del node
         return ()
+
+    def _launcher_variables(self) -> dict[str, str]:
+        """Return what `nemesis.linux.programs` needs besides its command line and the secrets."""
+        return {programs.ADDRESSES_VARIABLE: ",".join([*self.addresses().values(), *self.nodes])}
 
     def _argv(self, python: str, name: str, data: Path) -> list[str]:
         """Return the command line for the node's next start."""

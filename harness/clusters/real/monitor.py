@@ -319,6 +319,9 @@ class Monitor:
                 raise SetupError(f"cluster {config.cluster!r}: {problem}; fix the adapter")
             wait.report(problem)
             await asyncio.sleep(self.readiness.poll_s)
+        if stuck := [node for node in self._nodes.values() if node.is_failing_to_prepare()]:
+            names = ", ".join(node.name for node in stuck)
+            problem = f"`prepare` did not succeed on {names} (last output: {stuck[0].last_output()})"
         errors = commonest_exceptions(node.log for node in self._nodes.values())
         raise SetupError(
             f"cluster {config.cluster!r}: {problem} within {timeout_s:g} s{self._machines.limits.hint()}; "

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters.logged_exceptions import error_lines
 from splitbrain.harness.config.credentials.masking import mask, read_tail
+from splitbrain.nemesis.linux.programs import HAS_RECOVERED, RETRIES
 from splitbrain.nemesis.node_exits import Exposure
 
 TAIL_BYTES = 4096
@@ -121,6 +122,13 @@ class RealNode:
     def latest_output(self) -> list[str]:
         """Return the lines near the end of the latest incarnation's output."""
         return read_tail(self.log, min(self.log_size() - self.incarnations[-1].log_offset, EXIT_BYTES_MAX))
+
+    def is_failing_to_prepare(self) -> bool:
+        """Return whether the latest incarnation still retries a command of the adapter's `prepare`."""
+        output = reversed(self.latest_output() if self.incarnations else [])
+        return next((line for line in output if line.endswith((RETRIES, HAS_RECOVERED))), "").endswith(
+            RETRIES
+        )
 
     def has_logged(self, text: str) -> bool:
         """Return whether the text is in `latest_output`."""

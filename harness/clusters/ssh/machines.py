@@ -172,7 +172,7 @@ class SshMachines(Machines):
     async def start(self, node: str) -> None:
         site = self._site
         argv = self._argv("python3", node, self._data)
-        environment = self._environment(node)
+        environment = self._environment(node) | self._launcher_variables()
         try:
             await site.pool.call(site.start, node, argv, environment)
         except CommandError as error:
