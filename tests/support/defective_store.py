@@ -97,6 +97,7 @@ import splitbrain  # noqa: E402 - a node needs only the lines above
 
 class Store(splitbrain.System):
     port, node_count, failover_s, restart_s, ready_timeout_s = PORT, 2, 0.0, 0.1, 5.0
+    holds_no_data = ("n2",)
     defect = "none"
 
     def start(self, node):

@@ -8,6 +8,7 @@ import pytest
 
 import splitbrain
 from splitbrain.harness import clusters
+from splitbrain.harness.clusters.compose import isolation
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
@@ -45,7 +46,10 @@ def paths_to(container):
     return paths | {"multicast": ("ff02::1%eth0", 9000)}
 
 
-def test_no_packet_passes_a_partition(engine, tmp_path):
+def test_no_packet_passes_a_partition(engine, tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        isolation, "_detach", lambda _own: None
+    )  # it publishes its ports, as running containers do
     prefix = f"fd5b:{secrets.token_hex(2)}"
     networks = {
         name: {"enable_ipv6": True, "ipam": {"config": [{"subnet": f"{prefix}:{number}::/64"}]}}

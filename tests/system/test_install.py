@@ -83,9 +83,9 @@ def wheel(clone, tmp_path_factory):
 
 def test_a_checkout_without_links_can_be_used(clone):
     """As Windows makes it, and whoever unpacks an archive without them."""
-    program = "import splitbrain.raft.kv, raft, checkers; print(raft is splitbrain.raft, checkers.__name__)"
+    program = "import splitbrain.raft.kv, splitbrain.checkers as checkers; print(checkers.__name__, checkers.__file__)"
     told = call(sys.executable, "-P", "-c", program, cwd=clone.parent, PYTHONPATH=str(clone))
-    assert told == "True splitbrain.checkers\n"
+    assert told == f"splitbrain.checkers {clone}/checkers/__init__.py\n"
 
 
 @pytest.mark.long

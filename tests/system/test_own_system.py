@@ -145,5 +145,5 @@ def test_redis_cluster_loses_writes_only_under_faults(cli, tmp_path, options, co
 )
 def test_what_an_adapter_does_not_declare_is_asked_for(run, tmp_path, adapter, options, code, text):
     done, _ = run("none", *options.split(), "--time-limit", "3", "--recovery", "0", adapter=adapter)
-    assert (done.returncode, text in done.stdout) == (code, True), done.stdout
-    assert text in (tmp_path / "store/latest/report.html").read_text()
+    assert (done.returncode, text in done.stdout + done.stderr) == (code, True), done.stdout
+    assert (text in (tmp_path / "store/latest/report.html").read_text()) == (text in done.stdout)

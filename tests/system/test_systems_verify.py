@@ -132,7 +132,7 @@ def verified(tmp_path_factory):
         findings = json.loads(done.stdout.splitlines()[-1])["findings"]
         wrong = {one["what"]: one["why"] for one in findings if one["result"] == "wrong"}
         assert done.returncode == (1 if wrong else 0), done.stderr
-        assert wrong or len(findings) == 15
+        assert wrong or len(findings) == 16
         return wrong
 
     return verify

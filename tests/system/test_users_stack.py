@@ -147,11 +147,11 @@ def test_no_command_changes_a_stopped_development_stack(stack, cli):
     before = stack.in_engine()
     assert before["volume"][1] == "mine\n"
 
-    def expect(code, *words, on_disk=("mine\n", False)):
+    def expect(code, *words):
         done = cli(*words, cwd=stack.folder)
         assert done.returncode == code, done.stdout + done.stderr
         assert done.stderr.count(f"building {stack.name}\n") == 1
-        assert (stack.in_engine(), stack.on_disk()) == (before, on_disk)
+        assert (stack.in_engine(), stack.on_disk()) == (before, ("mine\n", False))
         assert not stack.resources_of(os.getpid())
         return done
 
@@ -164,13 +164,18 @@ def test_no_command_changes_a_stopped_development_stack(stack, cli):
     assert "also fails on the real cluster compose" in " ".join(night.stdout.split())
 
     on_compose = ("run", "--config", "run.toml", "--cluster", "compose")
-    run = expect(1, *on_compose, on_disk=("test\n", True))
-    assert f"can write to your files in {stack.folder}/bound\n" in run.stderr
+    expect(1, *on_compose)
 
-    stack.write({"app/main.sh": CORRECT, "bound/file": "mine\n"})
+    stack.write({"app/main.sh": CORRECT})
     command = [sys.executable, "-m", "splitbrain", *on_compose, "--time-limit", "300"]
+    latest = stack.folder / "store/latest"
+    earlier = latest.resolve()
+
+    def has_operations():
+        return any('"invoke"' in file.read_text() for file in latest.glob("history.jsonl"))
+
     with subprocess.Popen(command, cwd=stack.folder) as killed:
-        while stack.on_disk()[0] == "mine\n" and killed.poll() is None:
+        while (latest.resolve() == earlier or not has_operations()) and killed.poll() is None:
             time.sleep(0.1)
         was_deployed = bool(stack.resources_of(killed.pid))
         killed.kill()

@@ -201,9 +201,9 @@ def test_an_idle_service_is_named_and_only_a_dead_standby_costs_the_pass(run, tm
 @pytest.mark.usefixtures("engine")
 def test_a_container_sees_what_it_would_under_docker(run, probed, tmp_path):
     seen = {}
-    for cluster, written in (("virtual", ""), ("compose", "x")):
+    for cluster in ("virtual", "compose"):
         results = run(*probed, "--cluster", cluster)
-        assert (results["valid"], (tmp_path / "bound/file").read_text()) == (True, written), results["report"]
+        assert (results["valid"], (tmp_path / "bound/file").read_text()) == (True, ""), results["report"]
         log = (tmp_path / "store/latest/nodes/probe.log").read_text()
         seen[cluster] = (
             [line for line in log.splitlines() if line.startswith("seen")],
