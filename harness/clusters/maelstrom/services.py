@@ -1,10 +1,12 @@
 """Maelstrom's built-in services, which nodes can send requests to.
 
     lin-kv   a linearizable store: each request takes effect when it arrives.
-    seq-kv   a sequentially consistent store: writes have a total order. A read may return an old state, but never one
-             older than its client has already read or written.
+    seq-kv   a sequentially consistent store: writes have a total order. A request may act on an old state if it leaves
+             that unchanged, as a read, a failed cas or a write of the same value does. The state is never older than
+             one that its client has already read or written.
     lww-kv   a last-write-wins store: a random one of `REPLICAS` replicas serves each request, and random pairs merge
-             their states, keeping the later write of each key. One replica alone decides a compare-and-set.
+             their states, keeping the later write of each key. Each replica has a logical clock of its own, so an
+             earlier write may count as the later one. One replica alone decides a compare-and-set.
     lin-tso  a timestamp oracle, which returns strictly increasing integers.
 
 The stores accept ``read {key}``, ``write {key, value}`` and ``cas {key, from, to, create_if_not_exists}``. Faults do
@@ -22,7 +24,7 @@ from splitbrain.harness.config.seeds import HasRandom, Streams, below
 from splitbrain.harness.workloads.maelstrom.messages import ERRORS, Body, RpcError
 
 REPLICAS = 5
-STATES_MAX = 32  # the number of recent states that a read of seq-kv may return
+STATES_MAX = 32  # the number of recent states on which a request to seq-kv may act
 _encode = msgspec.json.Encoder(order="deterministic").encode
 
 MALFORMED, NOT_SUPPORTED, NO_KEY, PRECONDITION_FAILED = 12, 10, 20, 22  # Maelstrom's error codes
@@ -102,14 +104,19 @@ class SeqKv:
         self._newest_seen: dict[str, int] = {}  # the number of the newest state that each client has seen
 
     def answer(self, client: str, body: Body) -> Body:
-        """Serve a read from a random state that is new enough for the client, and a write from the newest."""
+        """Serve a request from a random state that is new enough for the client, unless it would change that state."""
         newest = self._oldest_number + len(self._states) - 1
+        oldest = max(self._oldest_number, self._newest_seen.get(client, 0))
+        state_number = self._newest_seen[client] = oldest + below(self._rng, newest - oldest + 1)
+        state = self._states[state_number - self._oldest_number]
         if body["type"] == "read":
-            oldest = max(self._oldest_number, self._newest_seen.get(client, 0))
-            state_number = self._newest_seen[client] = oldest + below(self._rng, newest - oldest + 1)
-            return _read(self._states[state_number - self._oldest_number], body)
+            return _read(state, body)
+        key, value = _new_entry(state, body)
+        if key in state and _encode(state[key]) == _encode(value):
+            return {"type": f"{body['type']}_ok"}
+
         state = self._states[-1]
-        self._newest_seen[client] = newest  # a failed cas also reveals the newest state
+        self._newest_seen[client] = newest  # the cas may fail here, which reveals the newest state
         key, value = _new_entry(state, body)
         self._states.append({**state, key: value})
         self._newest_seen[client] = newest + 1
@@ -125,7 +132,7 @@ class LwwKv:
     def __init__(self, rng: HasRandom) -> None:
         self._rng = rng
         self._replicas: list[dict[str, tuple[int, int, Any]]] = [{} for _ in range(REPLICAS)]
-        self._time = 0
+        self._clocks = [0] * REPLICAS
 
     def answer(self, client: str, body: Body) -> Body:
         """Merge two random replicas, then serve the request from a random one."""
@@ -138,8 +145,8 @@ class LwwKv:
         if body["type"] == "read":
             return _read(state, body)
         key, value = _new_entry(state, body)
-        self._time += 1
-        replica[key] = (self._time, number, value)
+        self._clocks[number] += 1
+        replica[key] = (self._clocks[number], number, value)
         return {"type": f"{body['type']}_ok"}
 
     def _merge(self, first: int, second: int) -> None:
@@ -148,6 +155,7 @@ class LwwKv:
             if key not in merged or entry[:2] > merged[key][:2]:  # by time, and then by replica
                 merged[key] = entry
         self._replicas[first], self._replicas[second] = merged, dict(merged)
+        self._clocks[first] = self._clocks[second] = max(self._clocks[first], self._clocks[second])
 
 
 class LinTso:
