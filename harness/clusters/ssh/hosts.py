@@ -60,11 +60,6 @@ class Host(NamedTuple):
 def parse_host(text: str) -> Host:
     """Resolve `[user@]host[:port][=address]`; the configuration of ssh supplies what it leaves out.
 
-    >>> parse_host("raft@db1:2222=10.0.0.1")[:4]
-    ('raft', 'db1', 2222, '10.0.0.1')
-    >>> parse_host("raft@::1")[1:3], parse_host("raft@[::1]:2222")[1:3]
-    (('::1', 22), ('::1', 2222))
-
     Raises:
         ConfigError: it is not of that form, or can only be reached through another host.
     """

@@ -113,3 +113,16 @@ def test_user_known_hosts_file_replaces_the_default(settings, value, names):
     settings.write_text(value and f"UserKnownHostsFile {value}\n")
     files = [file for file in parse_host("db1").known_hosts if file.startswith(str(settings.parent))]
     assert files == [str(settings.with_name(name)) for name in names]
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize(
+    ("text", "parts"),
+    [
+        ("raft@db1:2222=10.0.0.1", ("raft", "db1", 2222, "10.0.0.1")),
+        ("raft@::1", ("raft", "::1", 22, "")),
+        ("raft@[::1]:2222", ("raft", "::1", 2222, "")),
+    ],
+)
+def test_the_parts_of_a_node(text, parts):
+    assert parse_host(text)[:4] == parts
