@@ -97,8 +97,11 @@ import splitbrain  # noqa: E402 - a node needs only the lines above
 
 class Store(splitbrain.System):
     port, node_count, failover_s, restart_s, ready_timeout_s = PORT, 2, 0.0, 0.1, 5.0
-    holds_no_data = ("n2",)
     defect = "none"
+
+    @property
+    def holds_no_data(self):
+        return ("n2",) if self.node_count > 1 else ()
 
     def start(self, node):
         return [node.python, __file__, node.address, node.number, self.defect]
