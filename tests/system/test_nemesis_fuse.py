@@ -15,6 +15,7 @@ from splitbrain.harness import clusters, config, plan, systems
 from splitbrain.harness.clusters.local import machines as local
 from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.nemesis.linux.netns import Netns
+from splitbrain.nemesis.linux.programs import PREPARED
 from splitbrain.nemesis.target import BYTES_LOST, HEALTHY_DISK, SYNC_MISSED, Damage, DiskRule
 from tests.system.verdicts import demand_valid, wait_for_answers
 
@@ -61,15 +62,20 @@ class Machine:
             config.load(None, asked | {"faults": [], "time_limit_s": 1.0, "crash_model": model}), 1
         )
         self.cluster = clusters.make_cluster(drawn, systems.by_name(drawn.config.system), folder)
-        self.data = folder / "nodes" / "n1"
+        self.kind, self.data = kind, folder / "nodes" / "n1"
 
     def run(self, main):
         async def opened():
             await self.cluster.open()
+            if self.kind == "local":  # or else the next start prepares the node, under the test's disk fault
+                await self.until(self.is_prepared)
             await main(self.cluster)
 
         self.cluster.run(opened)
         assert list(self.cluster.observations().problems) == []
+
+    async def is_prepared(self):
+        return (self.data / PREPARED).exists()
 
     async def start(self, script, rule=HEALTHY_DISK):
         await self.cluster.set_disk("n1", HEALTHY_DISK)
