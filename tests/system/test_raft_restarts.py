@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters.base import Cluster, Observations
 from splitbrain.harness.clusters.real.http import Connection, HttpTransport
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
@@ -31,7 +32,7 @@ DOWN_MS = 1_500
 SYSTEM = by_name("raft")
 
 
-class Loopback:
+class Loopback(Cluster):
     """The harness' cluster on `tests.support.raft_processes`: no namespaces, so nothing but kills."""
 
     kind = "loopback"
@@ -46,6 +47,14 @@ class Loopback:
     @property
     def nodes(self):
         return self._processes.names
+
+    client_nodes = nodes
+
+    def observations(self):
+        return Observations(problems=self.deaths())
+
+    def exits(self):
+        return []
 
     def run(self, main):
         return asyncio.run(main())
@@ -75,12 +84,6 @@ class Loopback:
 
     def deaths(self):
         return [f"{name} died" for name, p in self._processes.running.items() if p.poll() is not None]
-
-    def violations(self):
-        return None
-
-    def facts(self):
-        return {"downtimes_s": self.downtimes_s}
 
     async def leader(self):
         return await asyncio.to_thread(self._leads)
