@@ -202,10 +202,7 @@ def explain_excessive_outages(
         )
     else:
         return []
-    faults = [
-        replace(one, stopped_ns=one.stopped_ns and one.stopped_ns + overtime_ns(one, faults))
-        for one in faults
-    ]
+    faults = [_with_overtime(fault, faults) for fault in faults]
     shares = {fault.event.id: _active_ns(fault, excessive) / sum(map(_length, excessive)) for fault in faults}
     names = {fault.event.id: fault.text or fault.kind for fault in faults}
     longest_active = sorted(
@@ -232,6 +229,13 @@ def explain_excessive_outages(
         ),
         *advice,
     ]
+
+
+def _with_overtime(fault: FaultRecord, all_faults: Sequence[FaultRecord]) -> FaultRecord:
+    """Return the fault as if it were healed only when it stopped acting."""
+    if not fault.stopped_ns:
+        return fault
+    return replace(fault, stopped_ns=fault.stopped_ns + overtime_ns(fault, all_faults))
 
 
 def _length(outage: Outage) -> int:

@@ -99,7 +99,7 @@ class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 class Report(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What has happened on a node since the previous report.
+    """The events on a node since the previous report.
 
     Attributes:
         counts: the queue, the port, the effect (see `Meter`) and the number of the packets, without probes.

@@ -28,7 +28,7 @@ _PORTS = struct.Struct(">HH")
 
 
 class Headers(NamedTuple):
-    """What the headers of a packet say.
+    """The fields of a packet's headers.
 
     Attributes:
         source, destination: addresses, of 4 or 16 bytes.

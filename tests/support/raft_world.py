@@ -30,7 +30,7 @@ from splitbrain.raft.node import DEFAULTS, Node
 
 
 class Flags(NamedTuple):
-    """What a server's command line gives it."""
+    """The settings on a server's command line."""
 
     members: Sequence[str]
     options: Options

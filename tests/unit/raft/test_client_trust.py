@@ -1,4 +1,4 @@
-"""What clients rely on: leases under leader churn, watches on lost servers, retries, and safety from web pages."""
+"""Promises to clients: leases under leader churn, watches on lost servers, retries, and safety from web pages."""
 
 import asyncio
 
