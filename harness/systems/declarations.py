@@ -19,7 +19,23 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.capabilities import declared
 from splitbrain.harness.systems.contract import System
-from splitbrain.harness.systems.options import options_of, with_options
+from splitbrain.harness.systems.options import options_of, sets_attribute, with_options
+
+#: Former names of attributes. To ignore one would silently change the test.
+RENAMED = {
+    "unfelt": "inapplicable_faults",
+    "calls_kernel": "bypasses_libc",
+    "look_timeout_s": "status_timeout_s",
+}
+
+
+def reject_former_names(system: System) -> None:
+    """Raise `ConfigError` if the adapter sets an attribute that has another name now."""
+    if names := [name for name in RENAMED if sets_attribute(system, name)]:
+        raise ConfigError(
+            f"the system {system.name} sets {' and '.join(names)}, which splitbrain no longer reads; "
+            f"rename {'it' if len(names) == 1 else 'them'} to {' and '.join(RENAMED[name] for name in names)}"
+        )
 
 
 def declared_profile(system: System) -> SystemProfile | None:
