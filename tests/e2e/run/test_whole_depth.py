@@ -75,3 +75,16 @@ def test_two_hundred_seeds_of_the_real_program_break_nothing(cli, tmp_path):
     assert (summary["seeds"], summary["invalid"]) == (200, 0), summary
     assert summary["unknown"] <= 25, summary["groups"]
     assert summary["faults"] > 1000
+
+
+@pytest.mark.integration
+def test_a_delay_that_outlasts_its_fault_is_an_outage_and_no_stall(cli, tmp_path):
+    """Each connection waits for its delayed packets, so no majority can talk for the rest of the run."""
+    fault = {"fault": "latency", "aim": "all", "nodes": ["n1", "n2", "n3"], "delay_ms": 25_000}
+    plan = tmp_path / "faults.json"
+    plan.write_text(json.dumps([{"id": "slow", "start_ms": 1000, "stop_ms": 3000, "fault": fault}]))
+    code, result = run(
+        cli, tmp_path, "--fault-plan", plan, "--time-limit", "22", "--rate", "3", "--seed", "1"
+    )
+    assert code == 2
+    assert result["code"] == "unavailable"
