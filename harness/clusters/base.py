@@ -53,6 +53,7 @@ class Observations:
         node_errors: the commonest exceptions in the nodes' output, with their counts.
         answered_polls_s: when each real node answered the regular poll of its status.
         steps: on a virtual cluster, the segments between hosts, and the syncs if the run has disk faults.
+        interference: what has stopped a node, other than a fault or the system: a pause from outside, or our mistake.
         lost_hosts: a message for each host whose connection was lost.
         lost_ns: the last contact with the first of them.
     """
@@ -70,6 +71,7 @@ class Observations:
     node_errors: str = ""
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
     steps: Sequence[Step] = ()
+    interference: Sequence[str] = ()
     lost_hosts: Sequence[str] = ()
     lost_ns: int | None = None
 

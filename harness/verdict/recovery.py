@@ -52,7 +52,7 @@ def check_recovery(
     never_succeeded: Callable[[], Collection[str]] = lambda: (),
     node_lines: Callable[[str], Sequence[str]] = lambda _kind: (),
 ) -> tuple[Check, ...]:
-    """Check the recovery. If it failed after a crash or another problem, return no check: `harness` reports that.
+    """Check the recovery. If it failed after a crash or a failed heal, return no check: `harness` reports the cause.
 
     `never_succeeded` gives the kinds of operation without any success. `node_lines` says what each node did since the
     last successful "read" or "update".
@@ -81,7 +81,7 @@ def check_recovery(
         )
     else:
         return (Check(CHECK, "valid", tuple(_notes(recovery, never_succeeded()))),)
-    if record.problems or record.crashes or not recovery.is_healed:
+    if record.crashes or not recovery.is_healed:
         return ()
     if node := next((node for node in recovery.stuck_majority[1:] if node in recovery.maybe_removed), None):
         doubt = f"the fault {recovery.maybe_removed[node]} may have removed {node}; {REMOVES_REMEDY}"

@@ -72,7 +72,8 @@ class Machine:
             await main(self.cluster)
 
         self.cluster.run(opened)
-        assert list(self.cluster.observations().problems) == []
+        observed = self.cluster.observations()
+        assert [*observed.interference, *observed.problems] == []
 
     async def is_prepared(self):
         return (self.data / PREPARED).exists()
@@ -343,7 +344,7 @@ def test_a_server_that_dies_is_reported(tmp_path):
         server.kill(), server.wait()
 
     cluster.run(main)
-    assert [line.partition(":")[0] for line in cluster.observations().problems] == [
+    assert [line.partition(":")[0] for line in cluster.observations().interference] == [
         "the FUSE disk of n1 failed"
     ]
 

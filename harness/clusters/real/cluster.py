@@ -288,11 +288,8 @@ class RealCluster(RealTarget, OptionalFeatures):
             await loop.close_step(self.supervisor.note_outside_pause(node))
             await loop.close_step(self.supervisor.disks[node].note_exposure())
             await loop.close_step(self.supervisor.assertions.collect(node, is_last=True))
-        problems = (
-            *machines.fuse.problems(),
-            *self.supervisor.assertions.problems,
-            *self.supervisor.problems,
-        )
+        self.supervisor.interference += machines.fuse.problems()
+        problems = (*self.supervisor.assertions.problems, *self.supervisor.problems)
         loop.problems += [why for why in problems if why not in loop.problems]
         await loop.close_step(self.access.close())
         if machines.network is not None:
@@ -349,6 +346,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             log_times=self.events.log_times(),
             problems=self._loop.problems,
             answered_polls_s=self.monitor.answered_polls_s,
+            interference=self.supervisor.interference,
             lost_hosts=[loss.message for loss in self.machines.lost_hosts().values()],
             lost_ns=self._lost_ns(),
         )

@@ -44,7 +44,8 @@ class Supervisor:
 
     Attributes:
         exits: a record of each process that ended although `kill` was not called.
-        problems: a message for each restart that could not be performed, and for each pause from outside.
+        problems: a message if a node was still restarting at the end.
+        interference: a message for each pause from outside, and for each restart that could not be performed.
     """
 
     def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
@@ -59,6 +60,7 @@ class Supervisor:
         self._evictions_s: dict[str, float] = {}  # when each is due; any other restart replaces it
         self.restarts = Restarts(machines.specs, _loop_time)
         self.problems: list[str] = []
+        self.interference: list[str] = []
         self._start_tasks: dict[str, asyncio.Task[None]] = {}  # pending starts that are in progress
         self._start_blocked: set[str] = set()  # paused or being killed, so a pending start must wait
 
@@ -77,11 +79,11 @@ class Supervisor:
         return node.is_up
 
     async def note_outside_pause(self, name: str) -> None:
-        """Record a problem if someone else has paused a node's container, so that the system is not blamed."""
+        """Record whether another program has paused a node's container, so that the system is not blamed."""
         if container := await self._machines.paused_from_outside(name):
-            problem = f"the container {container} of {name} was paused from outside the run"
-            if problem not in self.problems:
-                self.problems.append(problem)
+            message = f"the container {container} of {name} was paused from outside the run"
+            if message not in self.interference:
+                self.interference.append(message)
 
     def _record_exit(self, name: str, status: str) -> None:
         """Note that a node's process has ended without a kill, and apply its restart policy."""
@@ -192,7 +194,9 @@ class Supervisor:
     async def watch_restarted_nodes(self) -> None:
         """After the faults, wait until each node has passed its probation (see `restarts`), or one has crashed."""
         started_s = _loop_time()
-        while not (unexcused(self.exits) or self.problems or self.restarts.has_active_fault):
+        while not (
+            unexcused(self.exits) or self.problems or self.interference or self.restarts.has_active_fault
+        ):
             if not (names := [name for name in self._nodes if await self._is_on_probation(name)]):
                 return
             if _loop_time() - started_s > (timeout_s := self.restarts.probation_timeout_s()):
@@ -227,7 +231,7 @@ class Supervisor:
                     if await self._are_dependencies_ready(name) and self._is_due(name):
                         self._start_tasks[name] = asyncio.create_task(self._start_pending(name))
         except (SplitbrainError, NetworkError, OSError) as error:
-            self.problems.append(f"nodes could no longer be restarted: {error}")
+            self.interference.append(f"nodes could no longer be restarted: {error}")
         finally:
             # Do not cancel these: a start runs in a thread, which would go on and start its node after the cleanup.
             await asyncio.gather(*self._start_tasks.values())
@@ -289,7 +293,7 @@ class Supervisor:
             if not is_eviction:
                 self.restarts.note_start(name)
         except (SplitbrainError, NetworkError, OSError) as error:
-            self.problems.append(f"{name} could not be restarted: {error}")
+            self.interference.append(f"{name} could not be restarted: {error}")
             self.restarts.cancel(name)
         finally:
             del self._start_tasks[name]

@@ -79,7 +79,7 @@ def test_a_restart_counts_only_if_the_node_was_started(tmp_path, monkeypatch, er
         task.cancel()
 
     asyncio.run(main())
-    assert (processes.restarts.counts, bool(processes.problems)) == (counts, bool(error))
+    assert (processes.restarts.counts, bool(processes.interference)) == (counts, bool(error))
 
 
 def test_only_a_recent_fault_elsewhere_explains_an_exit():

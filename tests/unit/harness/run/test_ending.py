@@ -11,10 +11,12 @@ from msgspec.structs import replace
 from splitbrain.checkers.linear.online import Online
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.clusters.base import Observations
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.deadline import Deadline
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.ending import BUDGET_CHECK, Reason
+from splitbrain.harness.record.facts import Recovery, RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import deadline, runner
 from splitbrain.harness.run.progress import QuietProgress
@@ -120,3 +122,20 @@ def test_a_slow_final_phase_is_abandoned_unless_the_verdict_needs_it(monkeypatch
     monkeypatch.setattr(deadline, "OVERTIME_S", 0.5)
     record, checks, _ = run_until((), monkeypatch, Deadline(1.5, is_required))
     assert (record.ending.reason, merged(checks)) == (reason, "valid" if is_required else "unknown")
+
+
+@pytest.mark.parametrize(("interference", "valid"), [([], "invalid"), (["n2 was paused"], "unknown")])
+def test_a_node_that_was_stopped_from_outside_need_not_recover(interference, valid, monkeypatch):
+    plan, components = plans.draw(CONFIG, 1), resolve(CONFIG)
+    record = RunRecord(nodes=plan.nodes)
+    cluster = make_cluster(plan, components.system)
+    recorder = MemoryRecorder(cluster.now_ns)
+
+    def observations():
+        record.recovery = Recovery(1, {"n2": "no answer"})
+        return Observations(interference=interference)
+
+    monkeypatch.setattr(cluster, "observations", observations)
+    monkeypatch.setattr(runner, "RunRecord", lambda **_fields: record)
+    runner.run(plan, cluster, components, recorder, QuietProgress())
+    assert merged(check_run(recorder.ops, components, recorder, record)) == valid

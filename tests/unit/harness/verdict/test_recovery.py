@@ -29,6 +29,13 @@ def test_only_destroyed_data_excuses_a_node(recovery, valid):
     assert check.valid == valid
 
 
+@pytest.mark.parametrize("code", ["harness-error", "not-settled", "generator-error", "fault-failed"])
+def test_another_problem_of_the_run_hides_no_failed_recovery(code):
+    record = RunRecord(nodes=("n1", "n2", "n3"), recovery=Recovery(1, {"n2": "no answer"}))
+    record.add_problems("something else went wrong", code=code)
+    assert [check.valid for check in check_recovery(record)] == ["invalid"]
+
+
 MISTAKE = "n2 is not ready (KeyError: 'term' (from the adapter's `leads`, at db.py:7))"
 
 
