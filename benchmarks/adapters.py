@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import systems
+from splitbrain.harness.definition import drivers
 from splitbrain.nemesis.plan.timing import Timing
 
 SERVERS = Path(__file__).resolve().parents[1] / "build" / "servers"
@@ -53,7 +53,7 @@ Result = dict[str, Any]
 def run(system: str, workload: str, options: list[str], folder: Path) -> Result:
     """Run once, and append the result to the file."""
     command = [sys.executable, "-m", "splitbrain", "run", "--cluster", "local", "--system", system]
-    command += ["--workload", workload, "--nodes", str(systems.by_name(system).node_count or 3)]
+    command += ["--workload", workload, "--nodes", str(drivers.by_name(system).node_count or 3)]
     command += [*options, "--store", str(folder / "store"), "--json"]
     package = SYSTEMS[system][0]
     if package and (SERVERS / package / "bin").is_dir():
@@ -101,7 +101,7 @@ def run_system(system: str, args: argparse.Namespace) -> None:
     time_limit_s = math.ceil(EPISODES * Timing(1000 * failover_s, 1000 * restart_s).slot_ms / 1000)
     options = [*rate, "--time-limit", str(time_limit_s), "--failover", str(failover_s)]
     options += ["--restart", str(restart_s), "--fault", "kill"]
-    driver = systems.by_name(system)
+    driver = drivers.by_name(system)
     options += ["--fault", "pause" if driver.node_count == 1 else "partition"]
     for workload in driver.contracts:
         if workload != first and workload not in done:

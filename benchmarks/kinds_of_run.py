@@ -16,10 +16,10 @@ from collections import Counter
 from timed_sweep import adopt_orphans, descendants_cpu_s
 
 from splitbrain.harness import cli
-from splitbrain.harness.config import flags
-from splitbrain.harness.subjects import run_task, settings
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import flags
+from splitbrain.harness.search.subjects import run_task, settings
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
 
 
 def cpu_s() -> float:

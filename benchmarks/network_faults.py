@@ -17,7 +17,7 @@ from pathlib import Path
 
 import splitbrain
 from splitbrain.harness import clusters
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.definition.drivers import by_name
 from splitbrain.nemesis.plan.faults import Latency, Partition
 from splitbrain.nemesis.plan.impacts import resolve
 from splitbrain.nemesis.target import HEALTHY

@@ -41,8 +41,8 @@ from known_bugs import CONTROLS, HUNTED, MEMBERKV, RAFTKV, ROOT, ROWS, Row, Subj
 from raftkv.adapter import MEMBER_SOURCE, compile_server
 from timed_sweep import TimedSweep, compile_tracer
 
-from splitbrain.harness.config import seconds
-from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.definition.config import seconds
+from splitbrain.harness.definition.config.situations import Situation
 
 SEEDS_MAX = 1_000  # of one attempt
 # A sweep takes its kinds of run in rounds. No length of a round divides all of these.

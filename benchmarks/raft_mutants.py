@@ -48,14 +48,14 @@ from typing import Any, TypeVar
 import msgspec
 
 import splitbrain
-from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.commands.sweep import SEEDS_DEFAULT
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.seeds import seed_range
-from splitbrain.harness.record.failure import CRASH
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Result, Task
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.sweep.loop import Campaign
+from splitbrain.harness.seeds import seed_range
+from splitbrain.harness.store.failure import CRASH
 from splitbrain.raft import core
 from splitbrain.raft.core import Options
 

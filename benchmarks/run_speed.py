@@ -15,8 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 

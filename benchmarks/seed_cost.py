@@ -21,8 +21,8 @@ from timed_sweep import adopt_orphans, compile_tracer, descendants_cpu_s
 DRAW = """
 import pathlib, sys, splitbrain
 from splitbrain.harness import plan
-from splitbrain.harness.config import Resolved
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import Resolved
+from splitbrain.harness.search.subjects.prepare import prepare
 config = splitbrain.Config(cluster="virtual", system=sys.argv[1])
 prepared = prepare(Resolved(config, ("cluster", "system")), "campaign", variation="search")
 for seed, file in enumerate(sys.argv[2:]):
@@ -30,7 +30,7 @@ for seed, file in enumerate(sys.argv[2:]):
 """
 WORK = """
 import sys, splitbrain
-from splitbrain.harness.subjects import base, run_task
+from splitbrain.harness.search.subjects import base, run_task
 for file in sys.stdin:
     plan = splitbrain.read_plan(file.strip(), allow_code=True)
     result = run_task(base.Task(base.Prepared(plan.config), plan.seed, keep=False, plan=plan))
@@ -39,9 +39,9 @@ for file in sys.stdin:
 CHECK = """
 import sys, splitbrain
 from splitbrain.harness.clusters.real.host import measurement_cache
-from splitbrain.harness.config import Resolved
-from splitbrain.harness.subjects import base, run_task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import Resolved
+from splitbrain.harness.search.subjects import base, run_task
+from splitbrain.harness.search.subjects.prepare import prepare
 measurement_cache.get_or_measure = lambda _key, measure, *_: measure()
 config = splitbrain.Config(cluster="virtual", system=sys.argv[1])
 prepared = prepare(Resolved(config, ("cluster", "system")), "campaign", variation="search")

@@ -18,16 +18,16 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config
-from splitbrain.harness.plan.search import nondefault_settings
-from splitbrain.harness.shrink.attempt import attempt
-from splitbrain.harness.shrink.driver import Budget
-from splitbrain.harness.shrink.simulated import shrink
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.plan.search import nondefault_settings
+from splitbrain.harness.search.shrink.attempt import attempt
+from splitbrain.harness.search.shrink.driver import Budget
+from splitbrain.harness.search.shrink.simulated import shrink
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import Prepared
 
 OPERATIONS_MAX, FAULTS_MAX = 12, 5
 

@@ -18,7 +18,7 @@ from typing import Any, Self
 import psutil
 
 from splitbrain.harness.errors import EXIT_CODES
-from splitbrain.harness.record.files import RESULTS
+from splitbrain.harness.store.files import RESULTS
 from splitbrain.nemesis.linux.programs import PR_SET_CHILD_SUBREAPER
 
 POLL_S = 0.3
@@ -29,7 +29,7 @@ READINGS_MAX = 10
 
 def compile_tracer(python: str, environment: dict[str, str] | None = None) -> None:
     """Put the tracer of the splitbrain that a Python has installed into the cache."""
-    code = "from splitbrain.harness.clusters.virtual.provider import require_tracer; require_tracer()"
+    code = "from splitbrain.harness.addons.virtual.provider import require_tracer; require_tracer()"
     subprocess.run([python, "-Pc", code], env=environment, check=True)
 
 

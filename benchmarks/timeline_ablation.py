@@ -21,11 +21,11 @@ from typing import Any
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness import plan as plans
-from splitbrain.harness.record.fault_events import event_id
-from splitbrain.harness.record.results import read_results
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.run.checks.ddmin import ddmin
 from splitbrain.harness.run.rerun import rerun
-from splitbrain.harness.verdict.ddmin import ddmin
+from splitbrain.harness.store.fault_events import event_id
+from splitbrain.harness.store.results import read_results
 from splitbrain.nemesis.plan.schedule import reactive_id
 
 SEEDS_MAX, FAULTS_MIN, SHRINK_BUDGET, COMMAND_S_MAX = 8, 3, "30s", 600

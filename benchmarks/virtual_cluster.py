@@ -27,7 +27,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.config.seeds import seed_range
+from splitbrain.harness.seeds import seed_range
 
 LOAD = ("--cluster", "virtual", "--nodes", "3", "--rate", "50")
 COMMAND_TIMEOUT_S = 3_600

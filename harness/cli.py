@@ -115,7 +115,7 @@ class _Parser(argparse.ArgumentParser):
         return self
 
     def error(self, message: str) -> NoReturn:
-        from splitbrain.harness.config.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
+        from splitbrain.harness.definition.config.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
 
         register_arguments(self._words)  # so that `_without_secrets` hides any secrets among them
         unknown = re.match(r"argument COMMAND: invalid choice: '(.*?)'", message)
@@ -291,7 +291,7 @@ def _report_error(message: str, code: int) -> int:
 
 
 def _without_secrets(text: str) -> str:
-    from splitbrain.harness.config.credentials.masking import mask  # noqa: PLC0415 - only for an error
+    from splitbrain.harness.definition.config.credentials.masking import mask  # noqa: PLC0415 - only for an error
 
     return mask(text)
 

@@ -3,14 +3,10 @@
 from typing import TYPE_CHECKING
 
 from splitbrain._lazily import found_at
-from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
-from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.adapters.sql_table import SqlSystem, SqlTable
-from splitbrain.harness.systems.adapters.transactions import Transactions
-from splitbrain.harness.systems.contract import PANICS, Aborted, client_state, time_left_s
-from splitbrain.harness.systems.damaged_values import decode_value
-from splitbrain.harness.systems.node_commands import CommandFailed
-from splitbrain.harness.systems.optional_methods import (
+from splitbrain.harness.definition.drivers.contract import PANICS, Aborted, client_state, time_left_s
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
+from splitbrain.harness.definition.drivers.node_commands import CommandFailed
+from splitbrain.harness.definition.drivers.optional_methods import (
     SupportsDelete,
     SupportsLeadershipTransfer,
     SupportsMembership,
@@ -18,6 +14,10 @@ from splitbrain.harness.systems.optional_methods import (
     SupportsSettling,
     SupportsWatchedDelete,
 )
+from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
+from splitbrain.harness.systems.adapters.leases import Leases
+from splitbrain.harness.systems.adapters.sql_table import SqlSystem, SqlTable
+from splitbrain.harness.systems.adapters.transactions import Transactions
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.adapters.command_line import CommandClient, CommandSystem

@@ -1,6 +1,6 @@
 """Generators, which decide the next operation, its time and its thread; see docs/own-workload.md."""
 
-from splitbrain.harness.generators.base import (
+from splitbrain.harness.definition.generators.base import (
     NEMESIS,
     PENDING,
     Answer,
@@ -12,9 +12,9 @@ from splitbrain.harness.generators.base import (
     log,
     sleep,
 )
-from splitbrain.harness.generators.checked import problems, validate
-from splitbrain.harness.generators.keys import concurrent_keys, sequential_keys
-from splitbrain.harness.generators.limits import (
+from splitbrain.harness.definition.generators.checked import problems, validate
+from splitbrain.harness.definition.generators.keys import concurrent_keys, sequential_keys
+from splitbrain.harness.definition.generators.limits import (
     concurrency_limit,
     cycle,
     limit,
@@ -23,8 +23,8 @@ from splitbrain.harness.generators.limits import (
     repeat,
     until_ok,
 )
-from splitbrain.harness.generators.shares import reserve
-from splitbrain.harness.generators.simulate import (
+from splitbrain.harness.definition.generators.shares import reserve
+from splitbrain.harness.definition.generators.simulate import (
     GeneratorError,
     after_ms,
     at_once,
@@ -32,7 +32,7 @@ from splitbrain.harness.generators.simulate import (
     quick,
     simulate,
 )
-from splitbrain.harness.generators.threads import (
+from splitbrain.harness.definition.generators.threads import (
     any_of,
     clients,
     each_process,
@@ -46,8 +46,8 @@ from splitbrain.harness.generators.threads import (
     synchronize,
     then,
 )
-from splitbrain.harness.generators.timing import cache, cycle_times, delay, stagger, time_limit
-from splitbrain.harness.generators.wraps import (
+from splitbrain.harness.definition.generators.timing import cache, cycle_times, delay, stagger, time_limit
+from splitbrain.harness.definition.generators.wraps import (
     f_map,
     filter_ops,
     ignore_updates,

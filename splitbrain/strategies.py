@@ -1,6 +1,6 @@
 """Hypothesis strategies for plans, faults and histories."""
 
-from splitbrain.harness.shrink.attempt import attempt
+from splitbrain.harness.search.shrink.attempt import attempt
 from splitbrain.harness.testing.strategies import (
     broken_histories,
     fault_plans,

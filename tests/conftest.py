@@ -15,11 +15,11 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from splitbrain.harness.campaign import pool
-from splitbrain.harness.clusters.virtual.provider import require_tracer
-from splitbrain.harness.config.credentials.detection import is_secret_name
+from splitbrain.harness.addons.asyncio.sim.isolation import global_state
+from splitbrain.harness.addons.virtual.provider import require_tracer
+from splitbrain.harness.definition.config.credentials.detection import is_secret_name
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.sim.isolation import global_state
+from splitbrain.harness.search.sweep import pool
 from splitbrain.harness.sim.kernel import gc_control
 from tests.support import offline
 from tests.support.command import InlineExecutor, run_command, user_code_unloaded
@@ -151,7 +151,9 @@ def host_tracer():
 def _same_advice_on_every_machine():
     """Advice and templates name the clusters that work here. A provider still rejects one that does not."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("splitbrain.harness.config.availability.why_unavailable", lambda _cluster: "")
+        patch.setattr(
+            "splitbrain.harness.definition.config.availability.why_unavailable", lambda _cluster: ""
+        )
         yield
 
 
@@ -200,15 +202,15 @@ def quick_tier_stays_offline(request, monkeypatch, absent_engine):
 @pytest.fixture(autouse=True)
 def forget_secrets(monkeypatch):
     """The secrets of one test must not mask the output of the next, or keep it from storing its nodes' data."""
-    monkeypatch.setattr("splitbrain.harness.config.credentials.masking._known", set())
-    monkeypatch.setattr("splitbrain.harness.config.credentials.masking._public", set())
+    monkeypatch.setattr("splitbrain.harness.definition.config.credentials.masking._known", set())
+    monkeypatch.setattr("splitbrain.harness.definition.config.credentials.masking._public", set())
 
 
 @pytest.fixture(scope="session", autouse=True)
 def without_start_for_capacity():
     """Each test has a new adapter, so each of its runs would start a second cluster. See test_fitting.py."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("splitbrain.harness.subjects.fitting.FITTED_RUN_S_MIN", float("inf"))
+        patch.setattr("splitbrain.harness.search.subjects.fitting.FITTED_RUN_S_MIN", float("inf"))
         yield
 
 

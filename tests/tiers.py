@@ -2,10 +2,10 @@
 
 import pytest
 
-from splitbrain.harness import plan as plans
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import Prepared
 
 #: Options of a short run in which about every second seed has a stale read.
 STALE_READ = (

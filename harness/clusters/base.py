@@ -12,13 +12,13 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping,
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
-from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
-from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.record.quorums import Step
-from splitbrain.harness.record.replicas import Replicas
-from splitbrain.harness.systems.base import CommittedRequests
-from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.harness.systems.transport import Transport
+from splitbrain.harness.definition.drivers.base import CommittedRequests
+from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.definition.drivers.transport import Transport
+from splitbrain.harness.store.facts import DiskLoss, LogMatch, Recovery
+from splitbrain.harness.store.node_events import NodeEvent
+from splitbrain.harness.store.quorums import Step
+from splitbrain.harness.store.replicas import Replicas
 from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.target import Link, Target
 
@@ -48,7 +48,7 @@ class Observations:
         log_matches: see `OptionalFeatures.log_matches`.
         disk_losses: what disk faults discarded, in order of time.
         events: the events of real nodes; None in the simulator, where subscribers get every event as it happens.
-        log_times: when the lines of real nodes' logs appeared; see `harness.record.node_logs`.
+        log_times: when the lines of real nodes' logs appeared; see `harness.store.node_logs`.
         problems: what went wrong while the cluster was closed, including resources that were left behind.
         node_errors: the commonest exceptions in the nodes' output, with their counts.
         answered_polls_s: when each real node answered the regular poll of its status.

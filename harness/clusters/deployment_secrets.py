@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.container_spec import unescaped
-from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.config.credentials.detection import embedded_secrets, is_secret_name
+from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.definition.config.credentials.detection import embedded_secrets, is_secret_name
 
 FILE_CHARS_MAX = 64 << 10
 PIECE_CHARS_MAX = 1024  # a longer line of a secret file is masked in pieces

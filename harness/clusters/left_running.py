@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.linux import owners
 
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import time
 
+from splitbrain.harness.addons.compose import provider as compose
 from splitbrain.harness.clusters import log_masking
-from splitbrain.harness.clusters.compose import provider as compose
 from splitbrain.harness.clusters.docker import leftovers as docker
 from splitbrain.harness.clusters.real.host import cgroups, scratch
 from splitbrain.nemesis.linux import netns

@@ -14,8 +14,8 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from splitbrain.harness.clusters.real.host import scratch
-from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.record.files import EVENTS
+from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.store.files import EVENTS
 
 _NOTE = "unmasked.json"
 #: The harness writes these itself, and reads them back.

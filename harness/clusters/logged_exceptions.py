@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from splitbrain.checkers.verdict.error_counts import ErrorCounts
-from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.definition.config.credentials.masking import mask
 
 BLOCK_CHARS = 4 << 20  # an exception that spans two blocks may be missed
 #: The group of each pattern is the message. A pattern is tried only on a block that has its key, which is much faster.

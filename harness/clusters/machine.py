@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.checkers.compiled import fast
 from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.clusters.real.host import scopes
-from splitbrain.harness.config import availability
+from splitbrain.harness.definition.config import availability
 
 PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 CLOCK_SOURCE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.log_masking import masked_afterwards
-from splitbrain.harness.record.files import portable_name
-from splitbrain.harness.record.log_limit import shorten
+from splitbrain.harness.store.files import portable_name
+from splitbrain.harness.store.log_limit import shorten
 
 
 @contextlib.contextmanager

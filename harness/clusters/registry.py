@@ -14,14 +14,14 @@ from typing import Protocol, cast
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
-from splitbrain.harness.config import Config, availability
-from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
-from splitbrain.harness.config.credentials.settings import require_variables
+from splitbrain.harness.definition.config import Config, availability
+from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
+from splitbrain.harness.definition.config.credentials.settings import require_variables
+from splitbrain.harness.definition.drivers.base import Driver
+from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.platforms import require_unix
-from splitbrain.harness.systems.base import Driver
-from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
 
@@ -49,8 +49,8 @@ class Provider(Protocol):
 
 def provider_of(kind: str) -> Provider:
     """Load a kind of cluster, or raise `ConfigError` for an unknown name."""
-    require(kind)
-    return cast("Provider", importlib.import_module(f"splitbrain.harness.clusters.{kind}.provider"))
+    package = f"splitbrain.harness.{cluster_kind(kind).parent}.{kind}"
+    return cast("Provider", importlib.import_module(f"{package}.provider"))
 
 
 def require(kind: str) -> None:

@@ -2,7 +2,7 @@
 
 An adapter is the user's class that connects splitbrain to a database, usually through the database's client library
 (the driver). Most mistakes show only under a fault, so the checks pause nodes, isolate one, or drop responses with a
-proxy (`harness.systems.wiretap`). Each check uses its own keys, and leaves the cluster healed.
+proxy (`harness.definition.drivers.wiretap`). Each check uses its own keys, and leaves the cluster healed.
 
 As in a normal run, the adapter runs in a separate process, the clients' process. `Clients.ask` sends it a command:
 
@@ -25,22 +25,22 @@ from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.plan.model import profile_in
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.plan.replication import has_free_size
-from splitbrain.harness.record.facts import SilentNode
+from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.drivers.adapter_errors import is_timeout
+from splitbrain.harness.definition.drivers.capabilities import capability
+from splitbrain.harness.definition.drivers.contract import CONNECT, UNSUPPORTED, Refused, System, serves
+from splitbrain.harness.definition.drivers.damaged_values import undecoded_hint
+from splitbrain.harness.definition.drivers.key_prefixes import costs_foreign_keys
+from splitbrain.harness.definition.drivers.options import sets_attribute
+from splitbrain.harness.definition.drivers.wiretap import can_listen_on
+from splitbrain.harness.definition.plan.model import profile_in
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.definition.plan.replication import has_free_size
+from splitbrain.harness.run.checks.design import undeclared_shards
+from splitbrain.harness.run.checks.hints import EVENTUAL_HINT
+from splitbrain.harness.run.checks.participation import check_participation
 from splitbrain.harness.run.node_evidence import NodeEvidence, Send, on_other_keys
-from splitbrain.harness.systems.adapter_errors import is_timeout
-from splitbrain.harness.systems.capabilities import capability
-from splitbrain.harness.systems.contract import CONNECT, UNSUPPORTED, Refused, System, serves
-from splitbrain.harness.systems.damaged_values import undecoded_hint
-from splitbrain.harness.systems.key_prefixes import costs_foreign_keys
-from splitbrain.harness.systems.options import sets_attribute
-from splitbrain.harness.systems.wiretap import can_listen_on
-from splitbrain.harness.verdict.design import undeclared_shards
-from splitbrain.harness.verdict.hints import EVENTUAL_HINT
-from splitbrain.harness.verdict.participation import check_participation
+from splitbrain.harness.store.facts import SilentNode
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
 TIMEOUT_S = 1.0  # of one operation, by default

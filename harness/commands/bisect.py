@@ -1,7 +1,7 @@
 """`splitbrain bisect`: find the interval of a run in which its failure went from rare to certain.
 
 The run is repeated up to a chosen time, and continued several times with new randomness; a sample counts how many of
-those reruns fail. `harness.reproduce.bisection` chooses the times.
+those reruns fail. `harness.search.reproduce.bisection` chooses the times.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ import msgspec
 
 from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.verdict.text import one_line
-from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.config import availability, durations
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import availability, durations
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report import page
 from splitbrain.harness.report.timeline import excerpt
-from splitbrain.harness.reproduce.bisection import Bisection
+from splitbrain.harness.search.reproduce.bisection import Bisection
+from splitbrain.harness.store import files, links, store
 
 BUDGET_S = 300.0
 TRIES, TRIES_MIN, TRIES_MAX = 8, 2, 1_000

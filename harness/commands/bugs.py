@@ -10,8 +10,8 @@ from typing import Any
 from rich.padding import Padding
 from rich.text import Text
 
-from splitbrain.harness import systems
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.definition import drivers
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -72,7 +72,7 @@ def _details(bug: Any) -> list[str]:
 
 def main(args: argparse.Namespace) -> int:
     """Print the catalogue."""
-    bugs = systems.by_name(args.system).bugs
+    bugs = drivers.by_name(args.system).bugs
     if args.json:
         rows = [
             {

@@ -13,13 +13,13 @@ import time
 from typing import NamedTuple
 
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.config import Resolved
+from splitbrain.harness.definition.config import Resolved
+from splitbrain.harness.definition.drivers.base import ClientOptions
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import SplitbrainError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.run.deadline import final_read_count
-from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.systems.base import ClientOptions
+from splitbrain.harness.search.subjects.prepare import prepare
 
 # The costs on virtual time are measured over so many operations, and so many idle seconds.
 TIMED_OPERATIONS = 10

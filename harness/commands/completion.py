@@ -48,12 +48,13 @@ def _actions(parser: argparse.ArgumentParser) -> Iterator[argparse.Action]:
 
 def _names(option: str, **_: object) -> Iterable[str]:
     """Return the values to offer for an option."""
-    from splitbrain.harness import clusters, systems, workloads  # noqa: PLC0415 - slow to import
+    from splitbrain.harness import clusters  # noqa: PLC0415 - slow to import
+    from splitbrain.harness.definition import drivers, workloads  # noqa: PLC0415
     from splitbrain.nemesis.plan.kinds import KINDS  # noqa: PLC0415
 
     if option == "--bug":
-        return list(systems.by_name(systems.RAFT).bugs)
-    known = {"--fault": KINDS, "--workload": workloads.WORKLOADS, "--system": systems.names()}
+        return list(drivers.by_name(drivers.RAFT).bugs)
+    known = {"--fault": KINDS, "--workload": workloads.WORKLOADS, "--system": drivers.names()}
     return list(known.get(option, clusters.CLUSTERS))
 
 

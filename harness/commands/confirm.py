@@ -12,16 +12,16 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.nightly import locked
 from splitbrain.harness.commands.progress import ProgressLine
-from splitbrain.harness.config.paths import from_here
+from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
-from splitbrain.harness.nightly import night, plain_text, relocation, reports, settings
-from splitbrain.harness.nightly.findings import FAILING, Night
-from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.rows import Row
+from splitbrain.harness.search.nightly import night, plain_text, relocation, reports, settings
+from splitbrain.harness.search.nightly.findings import FAILING, Night
+from splitbrain.harness.search.reproduce import corpus
+from splitbrain.harness.search.sweep import pool
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

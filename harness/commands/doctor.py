@@ -25,8 +25,8 @@ import msgspec
 
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters import CLUSTERS, abilities, leftovers, machine
-from splitbrain.harness.config import Config, availability
-from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
+from splitbrain.harness.definition.config import Config, availability
+from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError, unknown_name
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities

@@ -9,7 +9,7 @@ from pathlib import Path
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import EXIT_VALID, SetupError
-from splitbrain.harness.nightly.publishing import Repository
+from splitbrain.harness.search.nightly.publishing import Repository
 
 #: Part of GitHub's error if the repository's settings forbid the request. `gh` has no exit code for that.
 _FORBIDDEN = "GitHub Actions is not permitted to create"

@@ -8,10 +8,10 @@ import sys
 from collections.abc import Iterable
 
 from splitbrain.harness.commands.listing import print_listing
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.own_code import short
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.own_code import short
+from splitbrain.harness.definition.plan import catalogue_of
 from splitbrain.harness.errors import ConfigError, unknown_name
-from splitbrain.harness.plan import catalogue_of
 from splitbrain.nemesis.plan.families import FAMILIES, family_of
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, HUES, KINDS, SCRIPTS, FaultKind
 

@@ -19,13 +19,13 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness import systems
-from splitbrain.harness.campaign import hunt, pool
-from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.config import Config, seconds
+from splitbrain.harness.definition import drivers
+from splitbrain.harness.definition.config import Config, seconds
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, unknown_name
-from splitbrain.harness.record.failure import CRASH
+from splitbrain.harness.search.sweep import hunt, pool
+from splitbrain.harness.search.sweep.hunt import Detection, HuntResult, Mutant
+from splitbrain.harness.store.failure import CRASH
 
 BUDGET, SHRINK = "60s", "10s"  # the defaults of --budget and --shrink
 LIVENESS = "LV"  # the code for liveness in a bug's `breaks`
@@ -49,8 +49,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--system",
-        default=systems.RAFT,
-        help=f"the system whose seeded bugs to search for (default {systems.RAFT})",
+        default=drivers.RAFT,
+        help=f"the system whose seeded bugs to search for (default {drivers.RAFT})",
     )
     add(
         "--jobs",
@@ -101,7 +101,7 @@ def main(args: argparse.Namespace) -> int:
     if results:
         print_line(_summary_line(summary))
     if args.markdown:
-        sys.stdout.write("\n".join(markdown(results, systems.by_name(args.system).bugs, args.budget)) + "\n")
+        sys.stdout.write("\n".join(markdown(results, drivers.by_name(args.system).bugs, args.budget)) + "\n")
     if args.json:
         rows = [msgspec.to_builtins(result) | {"state": result.state} for result in results]
         sys.stdout.write(json.dumps(summary | {"interrupted": is_interrupted, "rows": rows}) + "\n")
@@ -112,7 +112,7 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _mutants(args: argparse.Namespace) -> list[Mutant]:
-    bugs = systems.by_name(args.system).bugs
+    bugs = drivers.by_name(args.system).bugs
     if not bugs:
         raise ConfigError(f"the system {args.system} has no seeded bugs; remove --system")
     for name in args.bugs or ():

@@ -19,9 +19,9 @@ from typing import Any
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.commands.adapter_checks import PAUSE_S, RETRY_S, Finding
+from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.systems.adapters.db_api import LEVELS
 from splitbrain.harness.systems.adapters.sql_table import SETUP_TIMEOUT_S, SqlSystem
-from splitbrain.harness.systems.contract import System
 
 WHAT = "transactions have the isolation level that was set"
 #: The name of this step's client among `clients`, which call the adapter in another process.

@@ -26,20 +26,20 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import CheckerCall
-from splitbrain.harness import plan as plans
-from splitbrain.harness import systems, workloads
-from splitbrain.harness.campaign import pool
-from splitbrain.harness.campaign.loop import Campaign
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.own_code import short
-from splitbrain.harness.config.resolve import resolve_object
+from splitbrain.harness.definition import drivers, workloads
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.own_code import short
+from splitbrain.harness.definition.config.resolve import resolve_object
+from splitbrain.harness.definition.drivers.contract import OPERATIONS
 from splitbrain.harness.errors import Interrupted, SetupError
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.subjects.cluster import summarize
-from splitbrain.harness.subjects.prepare import Prepared, prepare
-from splitbrain.harness.systems.contract import OPERATIONS
+from splitbrain.harness.search.subjects.base import Result, Task
+from splitbrain.harness.search.subjects.cluster import summarize
+from splitbrain.harness.search.subjects.prepare import Prepared, prepare
+from splitbrain.harness.search.sweep import pool
+from splitbrain.harness.search.sweep.loop import Campaign
 
 Log = Callable[[str], object]  # takes a line of progress
 
@@ -105,7 +105,7 @@ def measure(
     Raises:
         Interrupted: the user interrupted a run.
     """
-    of_system = not systems.by_name(base.system).bugs if by_system is None else by_system
+    of_system = not drivers.by_name(base.system).bugs if by_system is None else by_system
     if of_system:
         config = msgspec.structs.replace(base, workload=workload, system=bug)
         if not is_served(config):
@@ -131,7 +131,7 @@ def measure(
 def is_served(config: Config) -> bool:
     """Whether the system supports all operations of the workload, which may be user-defined."""
     # A workload's contract names the set of operations that a system must implement for it.
-    system, contract = systems.by_name(config.system), workloads.contract_of(config.workload)
+    system, contract = drivers.by_name(config.system), workloads.contract_of(config.workload)
     if contract in OPERATIONS or system.adapter is None:
         return contract in system.contracts
     plan = plans.draw(config, 0)  # not a standard contract: see which operations a plan really uses
@@ -175,7 +175,7 @@ def table(
 
     If `by_system` is true, `bugs` names systems. By default it is true if the system of `base` has no seeded bugs.
     """
-    by_system = not systems.by_name(base.system).bugs if by_system is None else by_system
+    by_system = not drivers.by_name(base.system).bugs if by_system is None else by_system
     columns = tuple(bugs) if by_system else (NONE, *bugs)
     pairs = [(name, bug) for name in names for bug in columns]
     cells: dict[tuple[str, str], Cell] = {}

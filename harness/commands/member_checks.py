@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.replicas import growing_pauses_s
 from splitbrain.harness.commands.adapter_checks import RETRY_S, Finding
-from splitbrain.harness.record.member_requests import RESPONSE, timeline_events
-from splitbrain.harness.subjects.variation import why_not_runnable
+from splitbrain.harness.search.subjects.variation import why_not_runnable
+from splitbrain.harness.store.member_requests import RESPONSE, timeline_events
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Fault, Membership, Partition

@@ -16,15 +16,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from splitbrain.checkers.verdict.text import shell_command
-from splitbrain.harness.config import Config, flags, read_toml
-from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.config.paths import from_here
-from splitbrain.harness.config.resolve import resolve
-from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.definition.config import Config, flags, read_toml
+from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.config.resolve import resolve
+from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.rows import Row
-from splitbrain.harness.subjects import settings
-from splitbrain.harness.subjects.prepare import Prepared, prepare
+from splitbrain.harness.search.subjects import settings
+from splitbrain.harness.search.subjects.prepare import Prepared, prepare
 
 BUDGET = ("--budget", "5m")
 

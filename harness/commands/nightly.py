@@ -12,22 +12,22 @@ from pathlib import Path
 
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.archive import prune
-from splitbrain.harness.archive.listing import shown_size
-from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.commands.run import subject_line
-from splitbrain.harness.config.paths import from_here
-from splitbrain.harness.config.seeds import MAX_SEED, fresh_seed
+from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
-from splitbrain.harness.nightly import night, plain_text, relocation, reports, settings
-from splitbrain.harness.nightly.findings import Night
-from splitbrain.harness.nightly.settings import Settings
-from splitbrain.harness.record import left_behind
-from splitbrain.harness.record.files import command, try_lock
+from splitbrain.harness.report.archive import prune
+from splitbrain.harness.report.archive.listing import shown_size
 from splitbrain.harness.rows import Row
+from splitbrain.harness.search.nightly import night, plain_text, relocation, reports, settings
+from splitbrain.harness.search.nightly.findings import Night
+from splitbrain.harness.search.nightly.settings import Settings
+from splitbrain.harness.search.sweep import pool
+from splitbrain.harness.seeds import MAX_SEED, fresh_seed
+from splitbrain.harness.store import left_behind
+from splitbrain.harness.store.files import command, try_lock
 
 # GitHub Actions names a file in this variable, and shows what is appended to it.
 JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"

@@ -6,10 +6,10 @@ import argparse
 import sys
 from pathlib import Path
 
-from splitbrain.harness.record import files
-from splitbrain.harness.record.legacy import upgraded
-from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import plot
+from splitbrain.harness.store import files
+from splitbrain.harness.store.legacy import upgraded
+from splitbrain.harness.store.results import read_results
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -15,8 +15,8 @@ from rich.text import Text
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.store.recorder import Recorder
 
 LIVE_INTERVAL_S, LOG_INTERVAL_S = 0.1, 60.0
 FAULTS_SHOWN = 4

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.commands import NOT_BEGUN
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import Interrupted
-from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import files, store
+from splitbrain.harness.store import files, store
 
 
 @contextlib.contextmanager

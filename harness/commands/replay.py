@@ -1,8 +1,9 @@
 """`splitbrain replay`: run a stored run, a saved failure or a plan again.
 
-A try is one run. The first try of a stored run is compared with the recorded history, and `harness.reproduce.replay`
-decides on further tries. `Config.repeatability` says what to expect: "exact" in the simulator, "checked" (nearly always
-the same history) on the virtual cluster, which runs real servers on simulated time, and "statistical" on real time.
+A try is one run. The first try of a stored run is compared with the recorded history, and
+`harness.search.reproduce.replay` decides on further tries. `Config.repeatability` says what to expect: "exact" in the
+simulator, "checked" (nearly always the same history) on the virtual cluster, which runs real servers on simulated time,
+and "statistical" on real time.
 """
 
 from __future__ import annotations
@@ -30,11 +31,12 @@ from splitbrain.harness.commands.run import (
     print_evidence,
     subject_of_plan,
 )
-from splitbrain.harness.config import addresses, flags
-from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.config.paths import from_here
-from splitbrain.harness.config.table import SETTINGS
-from splitbrain.harness.config.validation import mistakes
+from splitbrain.harness.definition.config import addresses, flags
+from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.config.table import SETTINGS
+from splitbrain.harness.definition.config.validation import mistakes
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import (
     EXIT_CODES,
     EXIT_INTERNAL,
@@ -43,18 +45,17 @@ from splitbrain.harness.errors import (
     SetupError,
     SplitbrainError,
 )
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import files, moments, version
 from splitbrain.harness.report.summary import evidence
-from splitbrain.harness.reproduce import corpus
-from splitbrain.harness.reproduce.original import Original
-from splitbrain.harness.reproduce.replay import Replay, forms_of
 from splitbrain.harness.rows import Line, Row
+from splitbrain.harness.run.checks.signature import describe
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Subject
-from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
-from splitbrain.harness.verdict.signature import describe
+from splitbrain.harness.search.reproduce import corpus
+from splitbrain.harness.search.reproduce.original import Original
+from splitbrain.harness.search.reproduce.replay import Replay, forms_of
+from splitbrain.harness.search.subjects import subject_of
+from splitbrain.harness.search.subjects.base import Subject
+from splitbrain.harness.search.subjects.cluster import ClusterSubject, summarize
+from splitbrain.harness.store import files, moments, version
 
 TRIES_MAX = 100_000
 FOLDERS_LISTED = 5
@@ -188,7 +189,7 @@ def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], lis
     try:
         return prepare()
     except SplitbrainError:
-        from splitbrain.harness.nightly import relocation  # noqa: PLC0415 - rarely needed
+        from splitbrain.harness.search.nightly import relocation  # noqa: PLC0415 - rarely needed
 
         if not (source / files.FAILURE).exists() or (suite := relocation.find_suite(source)) is None:
             raise
@@ -259,7 +260,7 @@ def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Con
 
 def _check_arguments(source: Path, args: argparse.Namespace) -> None:
     if not source.exists():
-        from splitbrain.harness.nightly.settings import FAILURES  # noqa: PLC0415 - rarely needed
+        from splitbrain.harness.search.nightly.settings import FAILURES  # noqa: PLC0415 - rarely needed
 
         saved = [str(folder) for folder in corpus.directories(Path(FAILURES))[:FOLDERS_LISTED]]
         choices = f"a saved failure ({', '.join(saved)}), " if saved else ""

@@ -9,14 +9,14 @@ from pathlib import Path
 from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
 from splitbrain.checkers.verdict.text import one_line
-from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import check
 from splitbrain.harness.commands.check import one
+from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
-from splitbrain.harness.record import files
-from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report import page, trace
 from splitbrain.harness.report.page import history_digest
+from splitbrain.harness.store import files
+from splitbrain.harness.store.results import find_results
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

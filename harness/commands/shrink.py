@@ -1,9 +1,9 @@
 """`splitbrain shrink`: reduce a failing run to a small one with the same kind of failure, and print its timeline.
 
-The search is in `harness.shrink`. It returns a `Reduction`: the smallest failing plan, its timeline (`story`), the
-search's statistics, and, on real nodes, the stored run of that plan (`execution`). In the simulator the search runs in
-memory, so this command runs the plan once more to store it. A saved failure also gets the result in its folder
-(`harness.reproduce.improvement`).
+The search is in `harness.search.shrink`. It returns a `Reduction`: the smallest failing plan, its timeline (`story`),
+the search's statistics, and, on real nodes, the stored run of that plan (`execution`). In the simulator the search runs
+in memory, so this command runs the plan once more to store it. A saved failure also gets the result in its folder
+(`harness.search.reproduce.improvement`).
 """
 
 from __future__ import annotations
@@ -16,28 +16,34 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.commands.recording import kept, new_run
 from splitbrain.harness.commands.run import add_node_flag, print_conclusion, print_evidence, subject_of_plan
-from splitbrain.harness.config import addresses, durations
-from splitbrain.harness.config.paths import from_here
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import addresses, durations
+from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError
-from splitbrain.harness.nightly import relocation
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report import summary
 from splitbrain.harness.report.artifacts import present
-from splitbrain.harness.reproduce import corpus, improvement, replay
-from splitbrain.harness.reproduce.corpus import Saved
-from splitbrain.harness.reproduce.forms import Form, FormName, FormState
 from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress, positions_to
-from splitbrain.harness.shrink.driver import Step
-from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
+from splitbrain.harness.search.nightly import relocation
+from splitbrain.harness.search.reproduce import corpus, improvement, replay
+from splitbrain.harness.search.reproduce.corpus import Saved
+from splitbrain.harness.search.reproduce.forms import Form, FormName, FormState
+from splitbrain.harness.search.shrink.driver import Step
+from splitbrain.harness.search.subjects import subject_of
+from splitbrain.harness.search.subjects.base import (
+    SHRINK_MAELSTROM_S,
+    SHRINK_REAL_S,
+    SHRINK_S,
+    Reduction,
+    StoredRun,
+)
+from splitbrain.harness.store import files, links, store
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

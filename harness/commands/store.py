@@ -1,7 +1,7 @@
 """`splitbrain store`: list, show, prune, export and verify stored runs.
 
 The store is a directory with one subdirectory for each run, and a `Row` summarizes one run. Each action has a function
-that adds its options and one that performs it (`_ACTIONS`); the work is done in `harness.archive`.
+that adds its options and one that performs it (`_ACTIONS`); the work is done in `harness.report.archive`.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ import msgspec
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.archive import listing
-from splitbrain.harness.archive.listing import STATES, Row
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_VALID, ConfigError
-from splitbrain.harness.record import files, links
-from splitbrain.harness.verdict.signature import describe
+from splitbrain.harness.report.archive import listing
+from splitbrain.harness.report.archive.listing import STATES, Row
+from splitbrain.harness.run.checks.signature import describe
+from splitbrain.harness.store import files, links
 
 LIMIT_DEFAULT = 50  # the default of --limit
 PASSES_DEFAULT = 100  # the default of --passes
@@ -140,8 +140,8 @@ def _show(args: argparse.Namespace) -> int:
 def _stale_report_warning(run_dir: Path) -> list[str]:
     """Return a warning if the history has changed since the report was written. `verify` reports unreadable files."""
     from splitbrain.checkers import HistoryError  # noqa: PLC0415 - keeps `list` fast
-    from splitbrain.harness.record.results import find_results  # noqa: PLC0415 - as above
     from splitbrain.harness.report.page import history_digest  # noqa: PLC0415 - as above
+    from splitbrain.harness.store.results import find_results  # noqa: PLC0415 - as above
 
     try:
         is_changed = history_digest.is_modified(run_dir, find_results(run_dir))
@@ -182,8 +182,8 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
 
 
 def _prune(args: argparse.Namespace) -> int:
-    from splitbrain.harness import config as configs  # noqa: PLC0415 - keeps `list` fast
-    from splitbrain.harness.archive import prune  # noqa: PLC0415 - keeps `list` fast
+    from splitbrain.harness.definition import config as configs  # noqa: PLC0415 - keeps `list` fast
+    from splitbrain.harness.report.archive import prune  # noqa: PLC0415 - keeps `list` fast
 
     if args.passes < 0:
         raise ConfigError(f"--passes is {args.passes}; give the number of valid runs to keep, 0 or more")
@@ -240,7 +240,7 @@ def _add_export(parser: argparse.ArgumentParser) -> None:
 
 
 def _export(args: argparse.Namespace) -> int:
-    from splitbrain.harness.archive.export import export  # noqa: PLC0415 - keeps `list` fast
+    from splitbrain.harness.report.archive.export import export  # noqa: PLC0415 - keeps `list` fast
 
     runs = _selected_runs(args, lambda row: row.state == "invalid")
     if not runs:
@@ -261,7 +261,7 @@ def _add_verify(parser: argparse.ArgumentParser) -> None:
 
 
 def _verify(args: argparse.Namespace) -> int:
-    from splitbrain.harness.archive.verify import find_problems  # noqa: PLC0415 - keeps `list` fast
+    from splitbrain.harness.report.archive.verify import find_problems  # noqa: PLC0415 - keeps `list` fast
 
     runs = _selected_runs(args, lambda row: row.state != "running")
     damaged = 0

@@ -13,18 +13,18 @@ from typing import Any
 
 from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.campaign.tally import Group, Tally
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.errors import JSON_VALID
-from splitbrain.harness.record import files
-from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.rows import Line, Row
-from splitbrain.harness.subjects.base import Result
-from splitbrain.harness.verdict.signature import Signature, describe
+from splitbrain.harness.run.checks.signature import Signature, describe
+from splitbrain.harness.search.subjects.base import Result
+from splitbrain.harness.search.sweep.tally import Group, Tally
+from splitbrain.harness.store import files
+from splitbrain.harness.store.results import find_results
 
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12

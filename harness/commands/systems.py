@@ -7,9 +7,9 @@ import json
 import sys
 from typing import NamedTuple
 
-from splitbrain.harness import systems
 from splitbrain.harness.commands.listing import print_listing
-from splitbrain.harness.config import availability
+from splitbrain.harness.definition import drivers
+from splitbrain.harness.definition.config import availability
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems import adapters
 
@@ -29,7 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Print the list."""
-    entries = [_entry(name) for name in systems.names()]
+    entries = [_entry(name) for name in drivers.names()]
     if args.json:
         sys.stdout.write(json.dumps([entry._asdict() for entry in entries]) + "\n")
         return 0
@@ -49,8 +49,8 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _entry(name: str) -> _Entry:
-    summary = RAFT_SUMMARY if name == systems.RAFT else adapters.summary(name)
+    summary = RAFT_SUMMARY if name == drivers.RAFT else adapters.summary(name)
     try:
-        return _Entry(name, summary, list(systems.by_name(name).contracts), "")
+        return _Entry(name, summary, list(drivers.by_name(name).contracts), "")
     except SetupError as error:
         return _Entry(name, summary, [], str(error))

@@ -34,12 +34,19 @@ from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.isolation_check import check_isolation
 from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.commands.run import subject_line
-from splitbrain.harness.config import Config, Resolved, availability, flags
-from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
-from splitbrain.harness.config.obstacles import PAYLOADS, WITHOUT_FAULTS, WORKLOADS
-from splitbrain.harness.config.paths import from_here
-from splitbrain.harness.config.resolve import overlay, resolve
-from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
+from splitbrain.harness.definition.config import Config, Resolved, availability, flags
+from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS
+from splitbrain.harness.definition.config.obstacles import PAYLOADS, WITHOUT_FAULTS, WORKLOADS
+from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.config.resolve import overlay, resolve
+from splitbrain.harness.definition.config.table import DEPLOYMENT_SETTINGS, SETTINGS
+from splitbrain.harness.definition.drivers import adapter_errors, payloads
+from splitbrain.harness.definition.drivers.capabilities import Capability, capabilities_of, has_stubs
+from splitbrain.harness.definition.drivers.contract import System
+from splitbrain.harness.definition.drivers.options import sets_attribute
+from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.plan.option_values import low_thresholds
+from splitbrain.harness.definition.workloads.own import Workload
 from splitbrain.harness.errors import (
     EXIT_CODES,
     EXIT_INVALID,
@@ -48,20 +55,13 @@ from splitbrain.harness.errors import (
     ConfigError,
     SplitbrainError,
 )
-from splitbrain.harness.plan.option_values import low_thresholds
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import files, store
 from splitbrain.harness.rows import Line, Row
+from splitbrain.harness.run.checks import gaps, reach
+from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.settling import declared_settle_s
-from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.systems import adapter_errors, payloads
-from splitbrain.harness.systems.capabilities import Capability, capabilities_of, has_stubs
-from splitbrain.harness.systems.contract import System
-from splitbrain.harness.systems.options import sets_attribute
-from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import gaps, reach
-from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.harness.workloads.own import Workload
+from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.store import files, store
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
 _CLUSTER = replace(  # the simulator cannot run an adapter
@@ -220,7 +220,7 @@ def _with_workload_of_file(suite: Resolved, adapter: System) -> Resolved:
 
 def _command_with_suite(place: str) -> str:
     """Return the command that verifies a suite beside an adapter, with a workload of its own; "" if there is none."""
-    from splitbrain.harness.nightly import settings  # noqa: PLC0415 - slow to load
+    from splitbrain.harness.search.nightly import settings  # noqa: PLC0415 - slow to load
 
     file, _, name = place.rpartition(":")
     for toml in sorted(Path(file).parent.glob("*.toml")):
@@ -300,7 +300,7 @@ def _settings(args: argparse.Namespace) -> tuple[Resolved, Resolved, str]:
             resolve(None, options, defaults=placement),
             "",
         )
-    from splitbrain.harness.nightly import settings  # noqa: PLC0415 - slow to load
+    from splitbrain.harness.search.nightly import settings  # noqa: PLC0415 - slow to load
 
     night = settings.read(Path(args.system), only=[args.suite] if args.suite else [])
     suite, *others = night.suites

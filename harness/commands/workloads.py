@@ -11,17 +11,18 @@ import msgspec
 from rich.padding import Padding
 from rich.text import Text
 
-from splitbrain.harness import clusters, systems, workloads
-from splitbrain.harness import plan as plans
+from splitbrain.harness import clusters
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.measure import BUGS, is_served, table
-from splitbrain.harness.config import Config, flags, load, located
-from splitbrain.harness.config.resolve import resolve_object
-from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
+from splitbrain.harness.definition import drivers, workloads
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config, flags, load, located
+from splitbrain.harness.definition.config.resolve import resolve_object
+from splitbrain.harness.definition.config.table import DEPLOYMENT_SETTINGS, SETTINGS
+from splitbrain.harness.definition.workloads import WORKLOADS
+from splitbrain.harness.definition.workloads.base import Workload, defaults_of
 from splitbrain.harness.errors import ConfigError, unknown_name
-from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.workloads import WORKLOADS
-from splitbrain.harness.workloads.base import Workload, defaults_of
+from splitbrain.harness.search.subjects.prepare import prepare
 
 #: The general settings that `--measure` offers as flags.
 _SETTINGS = (
@@ -84,10 +85,10 @@ def _measure(args: argparse.Namespace) -> int:
     workload_names = [located(Config(workload=name)).workload for name in args.workload or WORKLOADS]
     for name in workload_names:
         workloads.by_name(name)  # raises if the name is unknown
-    if args.systems and args.systems != [systems.RAFT]:
+    if args.systems and args.systems != [drivers.RAFT]:
         return _measure_systems(args, workload_names)
     bugs = args.bug or [*BUGS]
-    known_bugs = systems.by_name(systems.RAFT).bugs
+    known_bugs = drivers.by_name(drivers.RAFT).bugs
     for bug in bugs:
         if bug not in known_bugs:
             raise ConfigError(unknown_name("bug", bug, known_bugs))

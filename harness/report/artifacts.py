@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from splitbrain.harness.record import files
 from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.store import files
 
 
 def present(execution: Execution) -> Execution:

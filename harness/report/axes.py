@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.verdict.text import xml_text
-from splitbrain.harness.record.results import StoredFault
+from splitbrain.harness.store.results import StoredFault
 from splitbrain.nemesis.plan.faults import FAULT_TYPES, name_of
 from splitbrain.nemesis.plan.kinds import KINDS
 from splitbrain.nemesis.plan.schedule import kind_in

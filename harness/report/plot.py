@@ -16,8 +16,6 @@ from pathlib import Path
 from splitbrain.checkers.interpret.files import read_history
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import files, links
-from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.report.axes import (
     FAIL_COLOUR,
     INFO_COLOUR,
@@ -28,7 +26,9 @@ from splitbrain.harness.report.axes import (
     bands_of,
     label,
 )
-from splitbrain.harness.verdict.effect import NEVER_NS, Span, spans_of
+from splitbrain.harness.run.checks.effect import NEVER_NS, Span, spans_of
+from splitbrain.harness.store import files, links
+from splitbrain.harness.store.results import Results, StoredFault
 
 POINTS_MAX = 20_000
 #: The colour and the legend of each outcome.

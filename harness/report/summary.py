@@ -7,16 +7,16 @@ from msgspec.structs import replace
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted, meaning
 from splitbrain.harness.process.workflow_commands import disarmed
-from splitbrain.harness.record import files
-from splitbrain.harness.record.check_kinds import check_kind
-from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.rows import Line, Row, notes_last
+from splitbrain.harness.run.checks import exercise, gaps, judge, reach, report
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.signature import Signature, by_relevance, describe
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.verdict import exercise, gaps, judge, reach, report
-from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import Signature, by_relevance, describe
+from splitbrain.harness.store import files
+from splitbrain.harness.store.check_kinds import check_kind
+from splitbrain.harness.store.failure import Failure
 
 CHECK_LINES_MAX = 7  # shown of a check that names no operation, so that its own lines are the only evidence
 REMARKS_MAX = 3  # lines about other checks

@@ -18,20 +18,20 @@ from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record import files, store
-from splitbrain.harness.record.events import Message, Trace
-from splitbrain.harness.record.failure import Failure
-from splitbrain.harness.record.legacy import node_failures, same_line
-from splitbrain.harness.record.recorder import MemoryRecorder
-from splitbrain.harness.record.results import Results
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObserver
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.run import runner
+from splitbrain.harness.run.checks import report
+from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.verdict import report
-from splitbrain.harness.verdict.workload import check_workload
+from splitbrain.harness.store import files, store
+from splitbrain.harness.store.events import Message, Trace
+from splitbrain.harness.store.failure import Failure
+from splitbrain.harness.store.legacy import node_failures, same_line
+from splitbrain.harness.store.recorder import MemoryRecorder
+from splitbrain.harness.store.results import Results
 
 SECONDS_MAX = 20.0  # for the second run
 AFTER_NS = 2_000_000  # how long the second run continues after the failure

@@ -33,29 +33,29 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness import clusters
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.config.requirements import waives_failover
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config.requirements import waives_failover
+from splitbrain.harness.definition.drivers.base import Client, ClientOptions
+from splitbrain.harness.definition.drivers.contract import System
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import Components
+from splitbrain.harness.definition.plan.model import layout_of, profile_in
+from splitbrain.harness.definition.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, RefusedCall, SetupError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import Components
-from splitbrain.harness.plan.model import layout_of, profile_in
-from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import files, node_events, store
-from splitbrain.harness.record.check_kinds import CALIBRATION
-from splitbrain.harness.record.facts import FaultRecord, RunRecord
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.run.checks import judge
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.design import Design, design_of
+from splitbrain.harness.run.checks.hints import OPERATOR_HINT
 from splitbrain.harness.run.execute import CrashInMeasurementError, Execution, save_observations, seal
 from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.run.runner import exit_events
-from splitbrain.harness.systems.base import Client, ClientOptions
-from splitbrain.harness.systems.contract import System
-from splitbrain.harness.verdict import judge
-from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.design import Design, design_of
-from splitbrain.harness.verdict.hints import OPERATOR_HINT
+from splitbrain.harness.store import files, node_events, store
+from splitbrain.harness.store.check_kinds import CALIBRATION
+from splitbrain.harness.store.facts import FaultRecord, RunRecord
+from splitbrain.harness.store.recorder import Recorder
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Fault, Kill, Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent

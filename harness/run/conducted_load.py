@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.load import LoadSource
 from splitbrain.harness.run.worker import Worker
-from splitbrain.harness.verdict.checks import Check
 
 #: Performs an operation (name, key, value). Returns the outcome as `Worker.perform` does, and the value or the error.
 Ask = Callable[[str, Any, Any], Awaitable[tuple[str, Any]]]

@@ -5,14 +5,14 @@ from __future__ import annotations
 from functools import cached_property
 
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import Components
-from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.definition.drivers.base import Client, ClientOptions
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import Components
 from splitbrain.harness.run.activity import Activity
+from splitbrain.harness.run.checks.design import Design, design_of
 from splitbrain.harness.run.plan_clock import PlanClock
-from splitbrain.harness.systems.base import Client, ClientOptions
-from splitbrain.harness.verdict.design import Design, design_of
+from splitbrain.harness.store.facts import RunRecord
+from splitbrain.harness.store.recorder import Recorder
 
 
 class RunContext:

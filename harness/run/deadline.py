@@ -22,16 +22,16 @@ import time
 
 from msgspec.structs import replace
 
-from splitbrain.harness.config.deadline import Deadline
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.definition.config.deadline import Deadline
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run import settling
+from splitbrain.harness.run.checks.base import merged
+from splitbrain.harness.run.checks.budget import may_end_load
+from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.work_limit import POLL_S
-from splitbrain.harness.verdict.budget import may_end_load
-from splitbrain.harness.verdict.checks import merged
-from splitbrain.harness.verdict.workload import check_workload
 
 OVERTIME_S = 15.0  # for the final phase, after the deadline
 JUDGE_EVERY_S = 1.0  # how often a required run is asked whether it has tested enough

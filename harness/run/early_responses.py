@@ -32,7 +32,7 @@ about the request (the *news*): which nodes have *heard* of it, and which have s
 This overestimates what nodes know, so it may miss a wrong response.
 
 A suspect response is not yet a bug: flexible quorums, leases and retries cause harmless ones. So another module,
-`harness.subjects.proofs`, repeats the run with a fault at that moment, to see whether harm follows.
+`harness.search.subjects.proofs`, repeats the run with a fault at that moment, to see whether harm follows.
 
 A run is judged up to its first change of members. A read is suspect if it asked no majority, although the first five
 reads of the run did.
@@ -47,8 +47,8 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from splitbrain.checkers import Op
-from splitbrain.harness.plan.operations import UNCONDITIONAL, PlannedOp
-from splitbrain.harness.record.quorums import Quorums, Step, Suspect, Suspicion
+from splitbrain.harness.definition.plan.operations import UNCONDITIONAL, PlannedOp
+from splitbrain.harness.store.quorums import Quorums, Step, Suspect, Suspicion
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.target import CLIENTS
 

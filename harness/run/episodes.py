@@ -17,8 +17,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.run.pace import Step
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Membership
 
 #: A system may refuse all changes for some seconds after a node has connected.

@@ -6,9 +6,9 @@ import asyncio
 from collections import Counter
 from collections.abc import Sequence
 
-from splitbrain.harness.plan.model import turn_s
-from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.definition.plan.model import turn_s
 from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.schedule import reactive_id
 
 POLL_S = 0.1

@@ -35,15 +35,15 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import SCAN
-from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.model import turn_s
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.model import turn_s
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.definition.workloads.deletes import Prefixes
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.load import PlannedLoad
 from splitbrain.harness.run.worker import Worker
-from splitbrain.harness.workloads.deletes import Prefixes
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.store.facts import RunRecord
 from splitbrain.nemesis.draws import chance, pick
 
 # These times are multiples of the system's failover time.

@@ -1,8 +1,8 @@
 """The load of a run in which a generator chooses each operation from the outcomes so far.
 
-The generator is polled with the current time and the free workers, as in `harness.generators.simulate`. It gets all
-completions before it is polled again. An operation with a future time is held until then, unless a completion arrives
-that may change the generator's choice.
+The generator is polled with the current time and the free workers, as in `harness.definition.generators.simulate`. It
+gets all completions before it is polled again. An operation with a future time is held until then, unless a completion
+arrives that may change the generator's choice.
 
 The operations are stored as a plan after the run, and `replay` and `shrink` use that plan without the generator. In the
 simulator the generator is deterministic too, because its random numbers come from the run's seed.
@@ -17,14 +17,14 @@ import asyncio
 import sys
 from collections.abc import Sequence
 
-from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.generators.base import Context, Event, Generator, Pending, is_deaf, lift
-from splitbrain.harness.generators.simulate import GeneratorError
-from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.definition.generators.base import Context, Event, Generator, Pending, is_deaf, lift
+from splitbrain.harness.definition.generators.simulate import GeneratorError
+from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.load import LoadSource
 from splitbrain.harness.run.plan_clock import US_PER_S
 from splitbrain.harness.run.worker import Worker
+from splitbrain.harness.seeds import Streams
 
 
 class GeneratedLoad(LoadSource):

@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from splitbrain.checkers.linear.online import Online
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import Components, resolve
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import Components, resolve
 from splitbrain.harness.process.interrupts import interrupted_after
-from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.judge import check_run
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.sim.kernel.gc_control import collector_paused
-from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.judge import check_run
+from splitbrain.harness.store.facts import RunRecord
+from splitbrain.harness.store.recorder import MemoryRecorder
 
 
 @dataclass(frozen=True, slots=True)

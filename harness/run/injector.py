@@ -29,14 +29,14 @@ from typing import Any, Literal, Protocol, TypeVar
 
 import msgspec
 
-from splitbrain.harness.record.facts import FaultRecord
-from splitbrain.harness.record.fault_events import NOT_INJECTED
-from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.episodes import Episodes
 from splitbrain.harness.run.pace import ApplicationPace, Pace
 from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.run.roles import Roles
+from splitbrain.harness.store.facts import FaultRecord
+from splitbrain.harness.store.fault_events import NOT_INJECTED
+from splitbrain.harness.store.node_events import NodeEvent
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Evidence, PendingProof, Prover, Verdict, merge
 from splitbrain.nemesis.live.reactive import Reactor, SiteHit

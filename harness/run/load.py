@@ -12,12 +12,12 @@ from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.worker import Worker
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.store.facts import RunRecord
 
 
 class LoadSource(abc.ABC):

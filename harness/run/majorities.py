@@ -25,13 +25,13 @@ import functools
 import itertools
 from collections.abc import Iterator
 
-from splitbrain.harness.plan.model import has_leader
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord, LateMajority, Recovery
+from splitbrain.harness.definition.drivers.capabilities import QUORUMS, capability
+from splitbrain.harness.definition.plan.model import has_leader
+from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.injector import Injector
-from splitbrain.harness.systems.capabilities import QUORUMS, capability
+from splitbrain.harness.store.facts import BARE_MAJORITY, FaultRecord, LateMajority, Recovery
 from splitbrain.nemesis.plan.faults import Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent

@@ -30,8 +30,8 @@ from contextlib import AbstractAsyncContextManager
 from msgspec.structs import replace
 
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import SilentNode
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.store.facts import SilentNode
 
 #: A node must send packets during so many successful requests. With fewer, it may just be closing an old connection.
 RESPONSES_MIN = 4

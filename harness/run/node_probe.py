@@ -17,10 +17,10 @@ import contextlib
 import itertools
 from collections.abc import AsyncIterator, Iterable
 
-from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.definition.drivers.contract import CONNECT
+from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.node_evidence import NodeEvidence, Send, on_other_keys
-from splitbrain.harness.systems.contract import CONNECT
 
 FIRST_PROBE_S = 1.0  # by then the load has usually reached every node
 PAUSE_S = 2.0  # between probes, while a node has given no evidence

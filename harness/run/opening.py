@@ -18,11 +18,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import Protocol, runtime_checkable
 
-from splitbrain.harness.plan import timing_of
-from splitbrain.harness.plan.model import profile_in
+from splitbrain.harness.definition.drivers import adapter_errors
+from splitbrain.harness.definition.plan import timing_of
+from splitbrain.harness.definition.plan.model import profile_in
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.progress import Announcer, Progress
-from splitbrain.harness.systems import adapter_errors
 
 QUOTE_AFTER_S = 1.0  # the commonest error is shown once, at this time of the run
 # A run may go without a success for the longest of these, and of the system's failover time.

@@ -21,7 +21,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Stop
 from splitbrain.nemesis.plan.targeting import OUTAGES
 from splitbrain.nemesis.plan.timing import Timing

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Protocol, runtime_checkable
 
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.store.recorder import Recorder
 
 SILENT_WAIT_S = 2.0
 

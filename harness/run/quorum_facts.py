@@ -18,11 +18,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.config.system_profiles import POWER_LOSS
-from splitbrain.harness.plan.model import has_several_roles, profile_in
-from splitbrain.harness.record import quorums
+from splitbrain.harness.definition.config.system_profiles import POWER_LOSS
+from splitbrain.harness.definition.plan.model import has_several_roles, profile_in
 from splitbrain.harness.run import early_responses
 from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.store import quorums
 from splitbrain.nemesis.plan.faults import Membership
 
 

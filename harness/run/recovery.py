@@ -16,18 +16,18 @@ import itertools
 from collections import Counter
 from collections.abc import Callable, Sequence
 
-from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord
-from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
-from splitbrain.harness.record.facts import Recovery
-from splitbrain.harness.record.performed import final_of_used_keys
+from splitbrain.harness.definition.drivers import adapter_errors
+from splitbrain.harness.definition.drivers.contract import UNSUPPORTED
+from splitbrain.harness.definition.plan.liveness import RETRY_PAUSE_S, LivenessRecord
+from splitbrain.harness.definition.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.load import by_worker
 from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
-from splitbrain.harness.systems import adapter_errors
-from splitbrain.harness.systems.contract import UNSUPPORTED
+from splitbrain.harness.store.facts import Recovery
+from splitbrain.harness.store.performed import final_of_used_keys
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.faults import Disk
@@ -72,7 +72,7 @@ async def wait_under_load(run: RunContext, nemesis: Nemesis) -> None:
 async def check_liveness(
     run: RunContext, nemesis: Nemesis, workers: Sequence[Worker], record: LivenessRecord
 ) -> None:
-    """Let each client of the healed majority work until it has enough responses; see `harness.plan.liveness`."""
+    """Let each client of the healed majority work until it has enough responses; see `plan.liveness`."""
     check = _LivenessCheck(run, nemesis, record.plan)
     ops_by_worker: dict[int, list[PlannedOp]] = {}
     for op in record.plan.ops:

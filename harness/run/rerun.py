@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.clusters.real.host import scratch
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import Progress, QuietProgress
+from splitbrain.harness.store import store
 
 Execute = Callable[[Plan, Path, Progress], Execution]
 

@@ -7,7 +7,7 @@ The state is observed by *trial reads*: unrecorded runs of the final reads. That
 change the state, as the drain of a queue does. If there is no `is_settled` either, the whole settle time is slept.
 
 Trial reads go to one node after another. Nodes that differ, but each keep their state, have settled too: the final
-reads then show the difference (`harness.verdict.agreement`).
+reads then show the difference (`harness.run.checks.agreement`).
 
 With `is_settled`, the wait also ends after three settle times without a change. The state may keep changing for three
 settle times, or for as long as the load lasted if that is longer. After that there are no final reads, and the run is
@@ -21,15 +21,15 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.system_profiles import SETTLE_S
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import Components
-from splitbrain.harness.plan.model import profile_in
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.systems.base import Client
-from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operation, operation_of
-from splitbrain.harness.verdict.agreement import unordered
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.system_profiles import SETTLE_S
+from splitbrain.harness.definition.drivers.base import Client
+from splitbrain.harness.definition.drivers.contract import IS_SETTLED, System, has_operation, operation_of
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import Components
+from splitbrain.harness.definition.plan.model import profile_in
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.run.checks.agreement import unordered
 
 PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times, or for as long as the load lasted
 #: If `is_settled` stays false, the system still counts as settled after this many settle times without any change.

@@ -26,24 +26,24 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import left_running, make_cluster
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.clusters.real.run_loop import cancel
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.base import Client, ClientOptions
+from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.definition.plan.model import layout_of
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import files, store
-from splitbrain.harness.record.facts import FollowerWait, RunRecord
 from splitbrain.harness.run import write_probe
-from splitbrain.harness.systems.base import Client, ClientOptions
-from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict.design import design_of
+from splitbrain.harness.run.checks.design import design_of
+from splitbrain.harness.store import files, store
+from splitbrain.harness.store.facts import FollowerWait, RunRecord
 from splitbrain.nemesis.plan import grudges
 from splitbrain.nemesis.target import HEALTHY
 

@@ -14,12 +14,12 @@ import msgspec
 
 from splitbrain.checkers import Op
 from splitbrain.harness.clusters.base import LOAD_BALANCER
-from splitbrain.harness.config.declarations import declared_meanings
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.acceptances import Acceptances
+from splitbrain.harness.definition.config.declarations import declared_meanings
+from splitbrain.harness.definition.drivers.adapter_client import ONLY_ACCEPTED
+from splitbrain.harness.definition.drivers.base import Client, ClientOptions, LoggedClient, Outcome
+from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
-from splitbrain.harness.systems.adapter_client import ONLY_ACCEPTED
-from splitbrain.harness.systems.base import Client, ClientOptions, LoggedClient, Outcome
+from splitbrain.harness.store.acceptances import Acceptances
 
 
 class Worker:

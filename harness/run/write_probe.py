@@ -10,8 +10,8 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from splitbrain.checkers.history import History, Op, paired_places
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.systems.base import Client
+from splitbrain.harness.definition.drivers.base import Client
+from splitbrain.harness.definition.plan.operations import PlannedOp
 
 WRITES_MAX = 50
 # If the history ends with this many unsuccessful writes, an earlier success proves nothing.

@@ -28,8 +28,8 @@ import pytest
 from splitbrain.harness.process.workflow_commands import disarmed
 
 if TYPE_CHECKING:
+    from splitbrain.harness.addons.asyncio.simulate import Session
     from splitbrain.harness.testing.recorder import Recorder
-    from splitbrain.harness.testing.simulate import Session
 
 SEEDS_FILE = "splitbrain-seeds.txt"
 HEADER = (
@@ -91,7 +91,7 @@ def pytest_runtest_setup(item: Any) -> None:
             raise pytest.UsageError(
                 f"a simulated test needs pytest 7, and this is {pytest.__version__}; upgrade it"
             )
-        from splitbrain.harness.testing.fixtures import PytestFixtures  # noqa: PLC0415 - see rule 1
+        from splitbrain.harness.addons.asyncio.fixtures import PytestFixtures  # noqa: PLC0415 - see rule 1
 
         item.splitbrain_fixtures = PytestFixtures(item)
         item.setup = item.splitbrain_fixtures.set_up_wider_scopes
@@ -127,7 +127,7 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
     if not hasattr(getattr(item, "obj", None), "scenario"):
         yield
         return
-    from splitbrain.harness.testing.simulate import Session, session  # noqa: PLC0415 - see rule 1
+    from splitbrain.harness.addons.asyncio.simulate import Session, session  # noqa: PLC0415 - see rule 1
 
     test_session = Session(
         seed=item.config.getoption("--splitbrain-seed"),

@@ -20,8 +20,8 @@ from splitbrain.checkers.interpret.fields.program_errors import (
     is_program_error,
     wording_of,
 )
-from splitbrain.harness.config.credentials.detection import embedded_secrets
-from splitbrain.harness.config.credentials.masking import mask_bytes
+from splitbrain.harness.definition.config.credentials.detection import embedded_secrets
+from splitbrain.harness.definition.config.credentials.masking import mask_bytes
 
 ERROR_CHARS = 200
 _CAUSES_MAX = 50  # causes may form a cycle

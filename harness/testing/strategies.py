@@ -15,7 +15,7 @@
 A plan is the complete input of one run: its configuration, its operations with their times, and its faults. A variant
 is one concrete fault of a kind, such as one particular partition.
 
-A user's own test, in a few lines (`harness.shrink.attempt` runs a plan in memory):
+A user's own test, in a few lines (`harness.search.shrink.attempt` runs a plan in memory):
 
     @given(plans(bug="stale-read"))
     def test_reads_are_never_stale(plan):
@@ -43,11 +43,11 @@ import msgspec
 from hypothesis import strategies as st
 
 from splitbrain.checkers import Op
-from splitbrain.harness.config import Config, Resolved, located
-from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import Config, Resolved, located
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.seeds import Streams
 from splitbrain.nemesis.plan.faults import Fault
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, with_shared_victims

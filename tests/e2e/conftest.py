@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.shrink.driver import Shrinker
+from splitbrain.harness.search.shrink.driver import Shrinker
 
 #: The pytest plugins of our development tools, which take longer to load than a small suite takes to run.
 UNUSED_PLUGINS = (

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
-from splitbrain.harness.plan import Plan
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.nemesis.linux.tracer import build_virtual_time
 from tests.support.hosts import native_output, output_as_node, output_in_image, run_on_hosts
 from tests.support.image_archives import entry, write_archive

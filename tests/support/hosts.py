@@ -4,10 +4,10 @@ import asyncio
 import subprocess
 import sys
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.plan import draw
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.raft.service import RaftService
+from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux.programs import Order
 
 #: Brings up the loopback interface, and executes its arguments with the default action of every signal.
@@ -22,7 +22,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 
 def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=None, on_site=None):
     """Run one command on each node until all have ended; return the machines, whose logs hold the output."""
-    from splitbrain.harness.clusters.virtual.machines import VirtualMachines  # noqa: PLC0415 - only on Linux
+    from splitbrain.harness.addons.virtual.machines import VirtualMachines  # noqa: PLC0415 - only on Linux
 
     (directory / "nodes").mkdir(parents=True)
     plan = draw(Config(cluster="virtual", nodes=len(commands), faults=(), time_limit_s=1), seed)
@@ -35,7 +35,7 @@ def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=No
 
 def output_in_image(tracer, directory, archive, command):
     """Run a command in /data of a container, as the image's user."""
-    from splitbrain.harness.clusters.virtual import blueprints, container_machines  # noqa: PLC0415 - only on Linux
+    from splitbrain.harness.addons.virtual import blueprints, container_machines  # noqa: PLC0415 - only on Linux
 
     (directory / "nodes").mkdir(parents=True)
     plan = draw(Config(cluster="virtual", nodes=1, faults=(), time_limit_s=1), 1)

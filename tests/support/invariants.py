@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from splitbrain.harness.plan import draw
+from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.run.in_memory import run_in_memory
 
 

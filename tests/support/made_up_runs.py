@@ -11,22 +11,22 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.system_profiles import DATABASE
-from splitbrain.harness.plan import draw
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.plan.liveness import LivenessRecord
-from splitbrain.harness.plan.operations import LivenessPlan
-from splitbrain.harness.record import files, store
-from splitbrain.harness.record.ending import Ending, Reason
-from splitbrain.harness.record.facts import DiskLoss, FaultRecord, LogMatch, Recovery, RunRecord, SilentNode
-from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.record.replica_progress import Lag
-from splitbrain.harness.record.replicas import Replicas
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.system_profiles import DATABASE
+from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.definition.plan import draw
+from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.definition.plan.liveness import LivenessRecord
+from splitbrain.harness.definition.plan.operations import LivenessPlan
 from splitbrain.harness.run import execute
-from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.harness.verdict import judge
+from splitbrain.harness.run.checks import judge
+from splitbrain.harness.store import files, store
+from splitbrain.harness.store.ending import Ending, Reason
+from splitbrain.harness.store.facts import DiskLoss, FaultRecord, LogMatch, Recovery, RunRecord, SilentNode
+from splitbrain.harness.store.node_events import NodeEvent
+from splitbrain.harness.store.recorder import Recorder
+from splitbrain.harness.store.replica_progress import Lag
+from splitbrain.harness.store.replicas import Replicas
 from splitbrain.nemesis.discards import Discard
 from splitbrain.nemesis.live.proof import Evidence
 from splitbrain.nemesis.node_exits import NodeExit

@@ -5,7 +5,7 @@ import json
 import os
 import subprocess
 
-from splitbrain.harness.clusters.compose.project import compose_command
+from splitbrain.harness.addons.compose.project import compose_command
 
 SERVER = """#!{python}
 import argparse, os, sys

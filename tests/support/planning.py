@@ -1,7 +1,7 @@
 """Shorthands for `prepare`."""
 
-from splitbrain.harness.config import Resolved
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import Resolved
+from splitbrain.harness.search.subjects.prepare import prepare
 
 
 def fitted(config, explicit, log=print):

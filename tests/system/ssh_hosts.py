@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.addons.ssh.connections import Pool, parse_host
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.run_containers import FAULT_CAPABILITIES, RunContainers
-from splitbrain.harness.clusters.ssh.connections import Pool, parse_host
 
 IMAGE = "splitbrain-test-sshd"
 NODES = ("n1", "n2", "n3")

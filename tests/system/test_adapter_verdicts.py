@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge, read
-from splitbrain.harness.record.results import read_results
-from splitbrain.harness.shrink.real_nodes import FailingRun
-from splitbrain.harness.systems.raft.service import RaftService
+from splitbrain.harness.definition.drivers.raft.service import RaftService
+from splitbrain.harness.search.shrink.real_nodes import FailingRun
+from splitbrain.harness.store.node_events import NodeEvent, leaderships, merge, read
+from splitbrain.harness.store.results import read_results
 from tests.system.schedules import double_vote_options
 
 pytestmark = pytest.mark.system

@@ -6,8 +6,8 @@ import time
 import pytest
 
 from splitbrain.harness.clusters.real.host import balancer
+from splitbrain.harness.definition.drivers.raft.service import RaftService
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft.service import RaftService
 
 pytestmark = pytest.mark.system
 

@@ -10,8 +10,8 @@ import pytest
 import redis
 
 from splitbrain.adapters import RedisSystem
+from splitbrain.harness.definition.drivers.serving import on_external_node
 from splitbrain.harness.systems.adapters.redis_cluster import RedisCluster
-from splitbrain.harness.systems.serving import on_external_node
 from tests.support.external import drivers, twins
 from tests.support.external.outcomes import NODE, adapter, perform
 from tests.support.external.servers import LOCAL, free_ports, program, wait_for

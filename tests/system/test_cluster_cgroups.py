@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real.host import cgroups, scopes
 from splitbrain.harness.clusters.real.host.cgroups import Groups, Limits
+from splitbrain.harness.definition import config, plan
+from splitbrain.harness.definition.drivers.raft.driver import RaftDriver
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft.driver import RaftDriver
 
 pytestmark = [pytest.mark.system, pytest.mark.exclusive]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.compose.project import LABEL, PREFIX, compose_command
+from splitbrain.harness.addons.compose.project import LABEL, PREFIX, compose_command
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError

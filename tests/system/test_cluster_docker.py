@@ -14,14 +14,14 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL, networks_and_volumes
+from splitbrain.harness.definition import config, plan
+from splitbrain.harness.definition.drivers.raft.driver import RaftDriver
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft.driver import RaftDriver
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.target import (
     BYTES_LOST,

@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import config, plan
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from splitbrain.harness.clusters.local import provider as local
+from splitbrain.harness.definition import config, plan
+from splitbrain.harness.definition.drivers.raft.driver import RaftDriver
+from splitbrain.harness.definition.drivers.raft.service import RaftService
 from splitbrain.harness.errors import SetupError, SplitbrainError
-from splitbrain.harness.systems.raft.driver import RaftDriver
-from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.target import LinkRule, Ruleset
 

@@ -14,15 +14,15 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.addons.ssh import provider as ssh
+from splitbrain.harness.addons.ssh import watchdog
+from splitbrain.harness.addons.ssh.connections import CommandError, pool_for
+from splitbrain.harness.addons.ssh.machines import SshMachines
+from splitbrain.harness.addons.ssh.site import Site
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.monitor import Monitor
-from splitbrain.harness.clusters.ssh import provider as ssh
-from splitbrain.harness.clusters.ssh import watchdog
-from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
-from splitbrain.harness.clusters.ssh.machines import SshMachines
-from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import PlannedLoad

@@ -8,9 +8,9 @@ import pytest
 
 import splitbrain
 from splitbrain.harness import clusters
-from splitbrain.harness.clusters.compose import isolation
+from splitbrain.harness.addons.compose import isolation
 from splitbrain.harness.clusters.docker import images
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.definition.drivers import by_name
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]

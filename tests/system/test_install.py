@@ -133,8 +133,10 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
         in (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
     )
     call(python, "-c", "import docker", cwd=tmp_path)
-    old = "import checkers, harness.config; print(checkers.__name__, harness.config.__name__)"
-    assert call(python, "-c", old, cwd=tmp_path) == "splitbrain.checkers splitbrain.harness.config\n"
+    old = "import checkers, harness.definition.config; print(checkers.__name__, harness.definition.config.__name__)"
+    assert (
+        call(python, "-c", old, cwd=tmp_path) == "splitbrain.checkers splitbrain.harness.definition.config\n"
+    )
     call(*pip, *OTHERS[1:], cwd=tmp_path)
     assert call(python, "-c", PROGRAM, cwd=tmp_path) == "valid True\n"
     call(python, "-m", "pip", "uninstall", "-q", "-y", "splitbrain", cwd=tmp_path)

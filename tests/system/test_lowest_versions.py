@@ -52,7 +52,7 @@ failing_run()
     "hypothesis": """
 import hypothesis
 from splitbrain import strategies
-from splitbrain.harness.shrink import numbers
+from splitbrain.harness.search.shrink import numbers
 plan = hypothesis.find(
     strategies.plans(), lambda plan: any(op.at_us > 5000 for op in plan.ops),
     settings=hypothesis.settings(phases=[hypothesis.Phase.generate], derandomize=True),
@@ -93,7 +93,7 @@ assert any(path.startswith("/v1.44/containers/json") for path in asked)
 """,
     "ssh": """
 import paramiko
-from splitbrain.harness.clusters.ssh.connections import Pool, parse_host
+from splitbrain.harness.addons.ssh.connections import Pool, parse_host
 key, listener = paramiko.ECDSAKey.generate(), socket.create_server(("127.0.0.1", 0))
 port = listener.getsockname()[1]
 key.write_private_key_file("key")
@@ -118,7 +118,7 @@ python("-m", "pytest", "-q", "-p", "no:cacheprovider", "-W", "default", *tests, 
 import struct
 import fakeredis, kazoo.handlers.threading, pika.exceptions, psycopg, pymongo.errors, pysyncobj
 from splitbrain.harness.systems.adapters import mongodb, rabbitmq, redis, sql, znodes
-from splitbrain.harness.systems.contract import Node
+from splitbrain.harness.definition.drivers.contract import Node
 
 def silent_postgresql(listener):
     client = listener.accept()[0]

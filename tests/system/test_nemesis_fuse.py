@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import clusters, config, plan, systems
+from splitbrain.harness import clusters
 from splitbrain.harness.clusters.local import machines as local
 from splitbrain.harness.clusters.real.faults import fuse_disks
+from splitbrain.harness.definition import config, drivers, plan
 from splitbrain.nemesis.linux.netns import Netns
 from splitbrain.nemesis.linux.programs import PREPARED
 from splitbrain.nemesis.target import BYTES_LOST, HEALTHY_DISK, SYNC_MISSED, Damage, DiskRule
@@ -61,7 +62,7 @@ class Machine:
         drawn = plan.draw(
             config.load(None, asked | {"faults": [], "time_limit_s": 1.0, "crash_model": model}), 1
         )
-        self.cluster = clusters.make_cluster(drawn, systems.by_name(drawn.config.system), folder)
+        self.cluster = clusters.make_cluster(drawn, drivers.by_name(drawn.config.system), folder)
         self.kind, self.data = kind, folder / "nodes" / "n1"
 
     def run(self, main):

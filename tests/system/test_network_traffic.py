@@ -234,7 +234,7 @@ def leaks(network):
 def on_cluster(directory, script, **settings):
     import splitbrain  # noqa: PLC0415 - the guest, in which imports are slow, does not need these
     from splitbrain.harness import clusters  # noqa: PLC0415
-    from splitbrain.harness.systems import by_name  # noqa: PLC0415
+    from splitbrain.harness.definition.drivers import by_name  # noqa: PLC0415
 
     config = clusters.with_nodes(splitbrain.Config(nodes=len(NODES), faults=(), **settings))
     cluster = clusters.make_cluster(splitbrain.draw_plan(config, 1), by_name("raft"), directory)

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from splitbrain.harness.clusters.docker import images
-from splitbrain.harness.record.log_limit import LOG_BYTES_MAX
+from splitbrain.harness.store.log_limit import LOG_BYTES_MAX
 from tests.support import defective_store
 from tests.tiers import cases
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.record.performed import performed, read_performance
+from splitbrain.harness.store.performed import performed, read_performance
 from tests.support import defective_store
 from tests.system import browser
 

@@ -8,8 +8,8 @@ import re
 import pytest
 
 from splitbrain.checkers import read_history
-from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import page
+from splitbrain.harness.store.results import read_results
 from tests.support.command import run_command
 from tests.system import browser
 from tests.tiers import found_within

@@ -10,15 +10,15 @@ import time
 import msgspec
 import pytest
 
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster, Observations
 from splitbrain.harness.clusters.real.http import Connection, HttpTransport
-from splitbrain.harness.config import Config
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.run.checks import judge
 from splitbrain.harness.run.runner import run
-from splitbrain.harness.systems import by_name
-from splitbrain.harness.verdict import judge
+from splitbrain.harness.store.recorder import Recorder
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from tests.support.comparison.versions import RELEASE, MissingCommit, source_of

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from splitbrain.checkers.formats import unpack
-from splitbrain.harness.plan import documents
+from splitbrain.harness.definition.plan import documents
 
 pytestmark = pytest.mark.system
 MIB = 1 << 20

@@ -96,7 +96,7 @@ def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster):
             seen.update(command_lines())
             time.sleep(0.02)
     assert run.returncode == 0
-    assert b"splitbrain.harness.systems.serving" in seen
+    assert b"splitbrain.harness.definition.drivers.serving" in seen
     stored = [file.read_bytes() for file in (tmp_path / "store").rglob("*") if file.is_file()]
     assert any(b" Basic " in data for data in stored)
     for spelling in (secret.encode(), base64.b64encode(f"app:{secret}".encode())):

@@ -9,9 +9,9 @@ import pymongo
 import pytest
 
 from splitbrain import Node, Refused
+from splitbrain.harness.definition.drivers.serving import on_external_node
 from splitbrain.harness.systems.adapters import mongodb, rabbitmq, zookeeper
 from splitbrain.harness.systems.adapters.postgresql import PostgreSQL
-from splitbrain.harness.systems.serving import on_external_node
 from tests.support.external.outcomes import NODE, adapter
 from tests.support.external.servers import LOCAL, PASSWORD, free_ports, program, wait_for
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.definition.drivers import by_name
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from tests.system.test_found import install
 from tests.system.test_systems_etcd import left_by, run

@@ -1,4 +1,4 @@
-"""etcd under faults, as `--system etcd` runs it: the proof of the contract in `harness.systems.contract`."""
+"""etcd under faults, as `--system etcd` runs it: the proof of the contract in `harness.definition.drivers.contract`."""
 
 import json
 import re

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.compose.project import LABEL, compose_command
+from splitbrain.harness.addons.compose.project import LABEL, compose_command
 from splitbrain.harness.clusters.docker import images
 from tests.support.image_archives import entry, programs, write_archive
 

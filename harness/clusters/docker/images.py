@@ -40,7 +40,7 @@ from splitbrain.harness.clusters.docker.engine import (
 from splitbrain.harness.clusters.docker.run_containers import temporary
 from splitbrain.harness.clusters.real.host import bundle, measurement_cache, scratch
 from splitbrain.harness.clusters.real.preflight import BYPASSES, CLOCK_HELP
-from splitbrain.harness.config.paths import is_image_archive
+from splitbrain.harness.definition.config.paths import is_image_archive
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import shim
 

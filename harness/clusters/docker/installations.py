@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import ConfigError
 
 # The limits for an image.

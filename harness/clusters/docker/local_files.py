@@ -26,8 +26,8 @@ from typing import IO
 from splitbrain.harness.clusters.docker import builder, images, installations, tags
 from splitbrain.harness.clusters.docker.engine import Engine, id_of
 from splitbrain.harness.clusters.real.host import scratch
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.paths import project_of
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.paths import project_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux.programs import Order
 

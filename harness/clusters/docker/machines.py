@@ -53,11 +53,11 @@ from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, monotonic_ahead_ns, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines, command_as_node
+from splitbrain.harness.definition.drivers.base import Service
+from splitbrain.harness.definition.drivers.node_commands import CommandResult
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
-from splitbrain.harness.systems.base import Service
-from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import launcher, power, programs, tree
 from splitbrain.nemesis.linux.backend import Backend

@@ -31,11 +31,11 @@ from splitbrain.harness.clusters.real.faults.examination import with_fuse
 from splitbrain.harness.clusters.real.host import measurement_cache
 from splitbrain.harness.clusters.real.host.cgroups import limits_of
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.base import Driver
+from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems.base import Driver
-from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import Abilities

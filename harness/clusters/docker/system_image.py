@@ -19,8 +19,8 @@ from splitbrain.harness.clusters.docker.engine import (
 )
 from splitbrain.harness.clusters.docker.run_containers import temporary
 from splitbrain.harness.clusters.real.host import scratch
+from splitbrain.harness.definition.drivers.base import Driver, Service
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems.base import Driver, Service
 
 NAME = "splitbrain-system"
 #: A shell script that prints those of its arguments that are not installed programs.

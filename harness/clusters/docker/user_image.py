@@ -32,9 +32,9 @@ from splitbrain.harness.clusters.docker.engine import (
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper_command
 from splitbrain.harness.clusters.docker.run_containers import RunContainers, temporary
 from splitbrain.harness.clusters.real.host import bundle
+from splitbrain.harness.definition.drivers.base import Service
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import launcher
 from splitbrain.nemesis.plan.faults import Custom, Membership
 

@@ -35,11 +35,11 @@ from splitbrain.harness.clusters.real.machines import (
     empty_directory,
     read_local_assertions,
 )
+from splitbrain.harness.definition.drivers.base import Service
+from splitbrain.harness.definition.drivers.node_commands import CommandResult
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
-from splitbrain.harness.systems.base import Service
-from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import power, shim, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.children import finish, start

@@ -21,10 +21,10 @@ from splitbrain.harness.clusters.real.faults import shims
 from splitbrain.harness.clusters.real.faults.examination import unbuildable_shims, with_fuse
 from splitbrain.harness.clusters.real.host import balancer, measurement_cache, scratch
 from splitbrain.harness.clusters.real.host.cgroups import Groups, limits_of
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.base import Driver
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems.base import Driver
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import Abilities

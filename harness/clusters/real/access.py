@@ -17,12 +17,12 @@ from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.real.clients import Clients, ClientsTransport
 from splitbrain.harness.clusters.real.http import BadAnswer, Connection, HttpTransport, exchange, fetch
 from splitbrain.harness.clusters.real.machines import Machines
-from splitbrain.harness.systems.base import (
+from splitbrain.harness.definition.drivers.base import (
     Call,
     Digests,
 )
-from splitbrain.harness.systems.member_methods import METHODS
-from splitbrain.harness.systems.transport import Transport
+from splitbrain.harness.definition.drivers.member_methods import METHODS
+from splitbrain.harness.definition.drivers.transport import Transport
 from splitbrain.nemesis.target import (
     CustomStep,
     MemberAction,

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Machines
-from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE, Outcomes
 
 TEXT_CHARS_MAX = 200

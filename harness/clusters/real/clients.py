@@ -1,6 +1,6 @@
 """Starts and talks to the *clients' process*: the subprocess in which a user's adapter runs, in the nodes' network.
 
-That process runs `harness.systems.serving`, which defines the protocol. Each message is one line of JSON:
+That process runs `harness.definition.drivers.serving`, which defines the protocol. Each message is one line of JSON:
 
     harness -> process    [ID, KIND, ARGUMENT...]                    a request
     process -> harness    [ID, RESPONSE]                             its response; these come in any order
@@ -30,13 +30,13 @@ from typing import Any
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.real.host.process import crash_signal, describe_exit
 from splitbrain.harness.clusters.real.machines import Machines, PipedProcess
-from splitbrain.harness.config.credentials.masking import mask, mask_truncated, read_tail
+from splitbrain.harness.definition.config.credentials.masking import mask, mask_truncated, read_tail
+from splitbrain.harness.definition.drivers.adapter_client import HAS_SETTLE_TIME
+from splitbrain.harness.definition.drivers.base import Digests
+from splitbrain.harness.definition.drivers.node_commands import CommandResult
+from splitbrain.harness.definition.drivers.serving import ERROR_CHARS
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.systems.adapter_client import HAS_SETTLE_TIME
-from splitbrain.harness.systems.base import Digests
-from splitbrain.harness.systems.node_commands import CommandResult
-from splitbrain.harness.systems.serving import ERROR_CHARS
 
 # Some kinds of request, as the protocol spells them.
 NODE_STATUS, OPEN_CLIENT, CLOSE_CLIENT, COMMAND_RESULT = "look", "open", "close", "ran"
@@ -261,7 +261,7 @@ class Clients:
 
 
 class ClientsTransport:
-    """Passes the requests of one client to the clients' process; see `harness.systems.transport`."""
+    """Passes the requests of one client to the clients' process; see `harness.definition.drivers.transport`."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients

@@ -33,15 +33,15 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.replicas import Write
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
-from splitbrain.harness.config.credentials import masking
+from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.definition.drivers.base import CommittedRequests
+from splitbrain.harness.definition.drivers.transport import Transport
 from splitbrain.harness.errors import ConnectionLost, CutShort, Interrupted, RefusedCall, SetupError
-from splitbrain.harness.record.facts import REMOVES_REMEDY, LogMatch, Recovery
-from splitbrain.harness.record.files import portable_name
-from splitbrain.harness.record.node_events import NodeEvent, merge
-from splitbrain.harness.record.refused_calls import explanation
-from splitbrain.harness.record.replicas import Replicas
-from splitbrain.harness.systems.base import CommittedRequests
-from splitbrain.harness.systems.transport import Transport
+from splitbrain.harness.store.facts import REMOVES_REMEDY, LogMatch, Recovery
+from splitbrain.harness.store.files import portable_name
+from splitbrain.harness.store.node_events import NodeEvent, merge
+from splitbrain.harness.store.refused_calls import explanation
+from splitbrain.harness.store.replicas import Replicas
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused, unexcused
 from splitbrain.nemesis.plan.faults import Degrading, Partition

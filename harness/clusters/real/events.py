@@ -24,7 +24,10 @@ from typing import Any, NamedTuple
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
-from splitbrain.harness.record.node_events import (
+from splitbrain.harness.definition.drivers.base import (
+    Service,
+)
+from splitbrain.harness.store.node_events import (
     ENDS_LEADERSHIP,
     EVENTS_MAX,
     RECEIVING,
@@ -32,10 +35,7 @@ from splitbrain.harness.record.node_events import (
     NodeEvent,
     merge,
 )
-from splitbrain.harness.record.node_logs import LogTimes
-from splitbrain.harness.systems.base import (
-    Service,
-)
+from splitbrain.harness.store.node_logs import LogTimes
 from splitbrain.nemesis.target import (
     ClusterEvent,
     EventKind,

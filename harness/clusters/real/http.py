@@ -18,8 +18,8 @@ import functools
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
-from splitbrain.harness.systems.base import Call, HttpCodec, Service
-from splitbrain.harness.systems.transport import Lost, NotSent
+from splitbrain.harness.definition.drivers.base import Call, HttpCodec, Service
+from splitbrain.harness.definition.drivers.transport import Lost, NotSent
 
 # This must be shorter than a client's timeout for an attempt. If the transport gives up first, it can report `NotSent`;
 # if the client does, the outcome is unknown. It is still ample for a connection within one machine.
@@ -60,7 +60,7 @@ Dial = Callable[[str], Awaitable[Connection]]
 
 
 class HttpTransport:
-    """The connections of one client process; see `harness.systems.transport`."""
+    """The connections of one client process; see `harness.definition.drivers.transport`."""
 
     def __init__(
         self,

@@ -18,7 +18,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
-from splitbrain.harness.systems.base import Call, CommittedRequests, LoggedEntry, LogPart
+from splitbrain.harness.definition.drivers.base import Call, CommittedRequests, LoggedEntry, LogPart
 
 POLL_S = 0.1
 PARTS_MAX = 100_000  # requests in one poll of a node

@@ -16,9 +16,9 @@ from typing import BinaryIO
 
 from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.config.credentials.masking import declare_public, mask
-from splitbrain.harness.record.backtraces import source_of_panic
-from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.definition.config.credentials.masking import declare_public, mask
+from splitbrain.harness.store.backtraces import source_of_panic
+from splitbrain.harness.store.facts import LogMatch
 from splitbrain.nemesis.node_exits import excuse_of
 
 LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces

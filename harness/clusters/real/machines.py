@@ -2,7 +2,7 @@
 
 Each kind of cluster (local, docker, compose, ssh, virtual) implements it in its own way. Terms:
 
-    service           the description of how the system's nodes run (`harness.systems.base.Service`)
+    service           the description of how the system's nodes run (`harness.definition.drivers.base.Service`)
     clients' process  the subprocess in which a user's adapter runs (`real.clients`)
     shim              an `LD_PRELOAD` library that injects clock or disk faults, controlled through a file
     one-shot job      a service of a Compose file that exits when its work is done, such as a migration
@@ -27,12 +27,12 @@ from splitbrain.harness.clusters.real.faults.shims import ShimFiles
 from splitbrain.harness.clusters.real.host.cgroups import limits_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.model import layout_of
-from splitbrain.harness.systems.base import (
+from splitbrain.harness.definition.drivers.base import (
     Service,
 )
-from splitbrain.harness.systems.node_commands import CommandResult
+from splitbrain.harness.definition.drivers.node_commands import CommandResult
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.model import layout_of
 from splitbrain.nemesis.linux import children, power, programs, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network

@@ -33,14 +33,14 @@ from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.clusters.real.supervisor import Supervisor
 from splitbrain.harness.clusters.real.versions import Versions
 from splitbrain.harness.clusters.real.waits import Wait
-from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan.model import turn_s
-from splitbrain.harness.systems.base import (
+from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.drivers.base import (
     Call,
     CommittedRequests,
     Digests,
 )
+from splitbrain.harness.definition.plan.model import turn_s
+from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.node_exits import unexcused
 
 RECENT_S = 0.01  # `primaries` reuses statuses that are younger than this

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from splitbrain.harness.clusters.logged_exceptions import error_lines
-from splitbrain.harness.config.credentials.masking import mask, read_tail
+from splitbrain.harness.definition.config.credentials.masking import mask, read_tail
 from splitbrain.nemesis.linux.programs import HAS_RECOVERED, RETRIES
 from splitbrain.nemesis.node_exits import Exposure
 

@@ -15,17 +15,17 @@ import os
 import shutil
 from pathlib import Path
 
-from splitbrain.harness import workloads
 from splitbrain.harness.clusters.abilities import library_of
 from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.clusters.real.faults.interposition import calls_kernel_directly
-from splitbrain.harness.config import availability
+from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.drivers.base import Driver, Service
+from splitbrain.harness.definition.drivers.contract import OPERATIONS, operation_of
+from splitbrain.harness.definition.drivers.embedded.adapter import Embedded
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.model import layout_of
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.model import layout_of
-from splitbrain.harness.systems.base import Driver, Service
-from splitbrain.harness.systems.contract import OPERATIONS, operation_of
-from splitbrain.harness.systems.embedded.adapter import Embedded
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.linux.programs import is_library
 from splitbrain.nemesis.linux.shim import CAN_TRACE

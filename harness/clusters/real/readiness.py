@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 from splitbrain.harness.clusters.real import leaders
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.supervisor import Supervisor
-from splitbrain.harness.plan.model import profile_in
+from splitbrain.harness.definition.plan.model import profile_in
 from splitbrain.nemesis.node_exits import unexcused
 
 READY_POLL_S = 0.05

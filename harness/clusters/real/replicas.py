@@ -15,9 +15,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from typing import Any
 
 from splitbrain.harness.clusters.real.run_loop import cancel
-from splitbrain.harness.record.replica_progress import LATER_POSITIONS_MIN, Lag, ReplicaProgress
-from splitbrain.harness.record.replicas import Replicas
-from splitbrain.harness.systems.base import Digests
+from splitbrain.harness.definition.drivers.base import Digests
+from splitbrain.harness.store.replica_progress import LATER_POSITIONS_MIN, Lag, ReplicaProgress
+from splitbrain.harness.store.replicas import Replicas
 
 INTERVAL_S = 2.0  # between rounds, if digests are cheap
 # A new leader may overwrite a divergence, so a system that fails over within this time is polled once per failover.

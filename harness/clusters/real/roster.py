@@ -22,10 +22,10 @@ from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.clusters.real.replicas import growing_pauses_s
-from splitbrain.harness.record.facts import Recovery
-from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RESPONSE
-from splitbrain.harness.systems import adapter_errors
-from splitbrain.harness.systems.member_methods import METHODS
+from splitbrain.harness.definition.drivers import adapter_errors
+from splitbrain.harness.definition.drivers.member_methods import METHODS
+from splitbrain.harness.store.facts import Recovery
+from splitbrain.harness.store.member_requests import JOINED, LEFT, REQUEST, RESPONSE
 from splitbrain.nemesis.target import EventKind, MemberAction, Members, RequestOutcome
 
 PROMPT_REFUSAL_S = 0.008  # less than the delay of the links in `nemesis.plan.interruptions`

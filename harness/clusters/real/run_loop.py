@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.real.host import watcher
-from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SplitbrainError
 from splitbrain.nemesis.linux import children
 from splitbrain.nemesis.linux.network import NetworkError

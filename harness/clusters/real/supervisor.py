@@ -27,8 +27,8 @@ from splitbrain.harness.clusters.real.host.process import crash_signal, describe
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.errors import SplitbrainError
-from splitbrain.harness.record.backtraces import failing_frames
-from splitbrain.harness.record.refused_calls import FUSE_CALLS, last_message, quoted_in
+from splitbrain.harness.store.backtraces import failing_frames
+from splitbrain.harness.store.refused_calls import FUSE_CALLS, last_message, quoted_in
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import Cause, CrashStack, NodeExit, describe_stack, unexcused
 from splitbrain.nemesis.plan import faults

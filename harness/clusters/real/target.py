@@ -24,11 +24,11 @@ from splitbrain.harness.clusters.real.operator import Operator
 from splitbrain.harness.clusters.real.roster import Roster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.clusters.real.supervisor import Supervisor
-from splitbrain.harness.record.member_requests import WIPED
-from splitbrain.harness.systems.base import (
+from splitbrain.harness.definition.drivers.base import (
     Call,
     MemberService,
 )
+from splitbrain.harness.store.member_requests import WIPED
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.target import (
     RIGHT_CLOCK,

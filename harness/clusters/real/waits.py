@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.restarts import Restarts
-from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.systems import adapter_errors
+from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.drivers import adapter_errors
 
 FIRST_REPORT_S, REPORT_INTERVAL_S = 5.0, 15.0  # of wall time, which has no effect on a virtual run
 CRASH_LOOP_RESTARTS = 3

@@ -20,14 +20,14 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.base import Observations, OptionalFeatures, RefusedError
 from splitbrain.harness.clusters.node_events import NodeEvents
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.base import CommittedRequests, Watch
+from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import CutShort
-from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.host import Observer
-from splitbrain.harness.systems.base import CommittedRequests, Watch
-from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.nemesis.node_exits import NodeExit, count_excused
 from splitbrain.nemesis.target import LinkProbe, Listener, Members, Meter, ProcessState
 
@@ -69,7 +69,7 @@ class _Process(Protocol):
 
 
 class _Machine(Protocol):
-    """A simulated machine: `harness.sim.messages.host.SimHost`, or `harness.clusters.sim.whole.WholeMachine`."""
+    """A simulated machine: `harness.sim.messages.host.SimHost`, or `whole_cluster.WholeMachine`."""
 
     observer: Observer | None
     exits: list[NodeExit]

@@ -14,14 +14,14 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
-from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.plan import Plan
+from splitbrain.harness.definition.drivers.base import RandomCommandDriver, SimDriver
+from splitbrain.harness.definition.drivers.transport import Lost, NotSent
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
 from splitbrain.harness.sim.messages.host import SimHost
-from splitbrain.harness.systems.base import RandomCommandDriver, SimDriver
-from splitbrain.harness.systems.transport import Lost, NotSent
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
 T = TypeVar("T")
@@ -167,7 +167,7 @@ class SimTransport:
         self._timer_us = 0
 
     def request(self, node: str, request: Any, timeout_s: float) -> asyncio.Future[Any]:
-        """Send a request and return a future of its response; `harness.systems.transport` defines the errors."""
+        """Send a request and return a future of its response; `drivers.transport` defines the errors."""
         cluster = self._cluster
         loop = cluster.loop
         deadline_us = loop.now_us + round(timeout_s * 1_000_000)

@@ -18,13 +18,13 @@ from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.credentials.references import resolve
-from splitbrain.harness.config.credentials.settings import map_arguments
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.credentials.references import resolve
+from splitbrain.harness.definition.config.credentials.settings import map_arguments
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.drivers.base import Driver
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems import by_name
-from splitbrain.harness.systems.base import Driver
 from splitbrain.nemesis.abilities import CLOCK
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
@@ -54,12 +54,12 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
     """Create the cluster of one run: for Maelstrom nodes, full-stack or message-level."""
     _reject_balancer(plan)
     if system.simulation is None:
-        from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster
+        from splitbrain.harness.addons.maelstrom.cluster import MaelstromCluster
 
         # `resolve` replaces the references to credentials in the command by their values.
         return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)
     if plan.config.depth == "whole":
-        from splitbrain.harness.clusters.sim.whole import WholeCluster
+        from splitbrain.harness.addons.asyncio.whole_cluster import WholeCluster
 
         return WholeCluster(plan, system.simulation, run_dir)
     return SimCluster(plan, system.simulation)
@@ -72,7 +72,7 @@ def _reject_balancer(plan: Plan) -> None:
 
 def _check_clock_faults(plan: Plan) -> None:
     """Reject clock faults for Maelstrom nodes that run on real time."""
-    from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
+    from splitbrain.harness.addons.maelstrom.cluster import tracer_of
 
     # The tracer puts the nodes on virtual time; a string says why there is none.
     tracer_or_reason = tracer_of(plan)

@@ -22,7 +22,7 @@ from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.check.folder import check_folder, check_several
 from splitbrain.harness.errors import ConfigError
 
-#: The name of a run's history. It repeats `harness.record.store`, to avoid importing that.
+#: The name of a run's history. It repeats `harness.store.store`, to avoid importing that.
 _RUN_HISTORY = "history.jsonl"
 _LATEST = Path("latest")
 
@@ -192,7 +192,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _seconds(text: str) -> float:
-    from splitbrain.harness.config.durations import in_seconds  # noqa: PLC0415 - its package is slow to load
+    from splitbrain.harness.definition.config.durations import in_seconds  # noqa: PLC0415 - its package is slow to load
 
     return in_seconds(text)
 

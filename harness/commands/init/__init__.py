@@ -22,7 +22,7 @@ from splitbrain._origin import requirement
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
 from splitbrain.harness.commands.init.ignore_files import ignore_outputs, repository_of
-from splitbrain.harness.config import availability
+from splitbrain.harness.definition.config import availability
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 APPLICATION_NAME = "deployment"
@@ -119,7 +119,7 @@ def _cluster_for_library() -> str:
 
 
 def _init_application(args: argparse.Namespace) -> int:
-    from splitbrain.harness.clusters.compose import builds, project  # noqa: PLC0415 - slow to load
+    from splitbrain.harness.addons.compose import builds, project  # noqa: PLC0415 - slow to load
 
     name, klass = _names(args.name or APPLICATION_NAME)
     # The service that clients connect to. If none is found, its role (the service's name) stays empty.

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from splitbrain.harness.clusters.deployment import Deployment, ServiceSpec
-from splitbrain.harness.systems.node_roles import roles_of
+from splitbrain.harness.definition.drivers.node_roles import roles_of
 
 _LOCAL_URL = re.compile(r"http://(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::(\d+))?(/[\w./-]*)?")
 

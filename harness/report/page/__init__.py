@@ -15,9 +15,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import files, links
 from splitbrain.harness.report.page.document import document
 from splitbrain.harness.report.page.source import Source, read
+from splitbrain.harness.store import files, links
 
 
 def page_of(run_dir: Path) -> str:

@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from splitbrain.checkers.verdict.figures import Box, Figure
 from splitbrain.checkers.verdict.words import is_table_row, notation
-from splitbrain.harness.record.results import StoredCheck
-from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
+from splitbrain.harness.definition.drivers.invariants import INVARIANTS, InvariantViolation
+from splitbrain.harness.store.results import StoredCheck
 
 _SPAN = re.compile(r"\[(\d+)\.\.\d*\]")  # `[12..15]`, or `[12..]` without a completion
 _MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")  # the same, or `[12]`

@@ -6,8 +6,8 @@ import hashlib
 from pathlib import Path
 
 from splitbrain.checkers.formats.unpack import open_lines
-from splitbrain.harness.record import files
-from splitbrain.harness.record.results import Results
+from splitbrain.harness.store import files
+from splitbrain.harness.store.results import Results
 
 CHUNK_BYTES = 1 << 20
 

@@ -13,7 +13,7 @@ from html import escape
 
 import msgspec
 
-from splitbrain.harness.record.events import Message
+from splitbrain.harness.store.events import Message
 
 ROW, COLUMN, LEFT, TOP = 15, 104, 64, 34  # in pixels: a row's height, a column's width, and the margins
 SHOWN_MAX = 160  # messages in a diagram

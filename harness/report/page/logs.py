@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from splitbrain.harness.record.events import Kind
-from splitbrain.harness.record.node_logs import LogLine, nearest
 from splitbrain.harness.report.page.source import LOG_LINES_MAX, Source, moments_s
+from splitbrain.harness.store.events import Kind
+from splitbrain.harness.store.node_logs import LogLine, nearest
 
 NEAR_LINES = 60  # shown around the failure
 FAILURE = "FAILURE"  # the source of the remark that marks the failure

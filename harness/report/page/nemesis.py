@@ -19,8 +19,8 @@ from typing import Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.values import freeze, show
-from splitbrain.harness.record.fault_events import FaultJournal, event_id, is_not_injected
 from splitbrain.harness.report.axes import Band
+from splitbrain.harness.store.fault_events import FaultJournal, event_id, is_not_injected
 
 _TEXT_CHARS = 160
 #: Older versions of Jepsen print a partition into a string: ``Cut off {:n1 #{:n2 :n3}, :n2 #{:n1}}``.

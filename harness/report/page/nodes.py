@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge, read
+from splitbrain.harness.store.node_events import NodeEvent, leaderships, merge, read
 
 
 class Reign(NamedTuple):

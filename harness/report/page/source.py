@@ -17,17 +17,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.checkers.verdict.figures import Figure
-from splitbrain.harness.config.own_code import MAELSTROM, short
-from splitbrain.harness.config.paths import map_name
+from splitbrain.harness.definition.config.own_code import MAELSTROM, short
+from splitbrain.harness.definition.config.paths import map_name
+from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
-from splitbrain.harness.record import files, inevitability, node_logs
-from splitbrain.harness.record.events import Message, Trace
-from splitbrain.harness.record.failure import Failure
-from splitbrain.harness.record.inevitability import Inevitability
-from splitbrain.harness.record.legacy import deaths_of, upgraded
-from splitbrain.harness.record.results import Results, StoredCheck, StoredFault, find_results
-from splitbrain.harness.record.stall import Outage
 from splitbrain.harness.report.axes import Band, bands_of
 from splitbrain.harness.report.page import history_digest, nodes, operations
 from splitbrain.harness.report.page.evidence import CAUSE_HINT, OperationDetails, mentioned
@@ -47,6 +40,13 @@ from splitbrain.harness.report.page.operations import (
 )
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.excerpt import Excerpt
+from splitbrain.harness.store import files, inevitability, node_logs
+from splitbrain.harness.store.events import Message, Trace
+from splitbrain.harness.store.failure import Failure
+from splitbrain.harness.store.inevitability import Inevitability
+from splitbrain.harness.store.legacy import deaths_of, upgraded
+from splitbrain.harness.store.results import Results, StoredCheck, StoredFault, find_results
+from splitbrain.harness.store.stall import Outage
 
 LINE_BYTES = 100  # the typical length of a history line, to estimate the number of operations
 MESSAGES_LOOKED_AT = 100  # by `Source.has_clients_messages`
@@ -56,7 +56,7 @@ EVENT_US = 1000
 
 
 class _Config(msgspec.Struct):
-    """What a page needs of `harness.config.Config`."""
+    """What a page needs of `harness.definition.config.Config`."""
 
     system: str = ""
     workload: str = ""
@@ -68,7 +68,7 @@ class _Config(msgspec.Struct):
 
 
 class _Plan(msgspec.Struct):
-    """What a page needs of `harness.plan.Plan`."""
+    """What a page needs of `harness.definition.plan.Plan`."""
 
     seed: int
     config: _Config

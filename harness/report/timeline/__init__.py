@@ -3,7 +3,7 @@ r"""The timeline of a failure: one stream of events for clusters and scenarios, 
     sources                                           events       renderers
     operations    the history                    \
     observer      a cluster's hosts and network   >-  Event    ->  text -> terminal, story.txt, page, JUnit
-    scenario      `harness.scenario.observer`    /    Message  ->  trace.json -> the page's message diagram
+    scenario      `scenario.observer`    /    Message  ->  trace.json -> the page's message diagram
 
 `cluster` selects the events of a cluster's run, `excerpt` picks the few that lead from cause to symptom, starting with
 a `blamed_node`. `clues` finds those that a long timeline must keep, and `explanation` names the broken guarantee.

@@ -16,12 +16,12 @@ import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 
-from splitbrain.harness.record.events import Event, Kind
-from splitbrain.harness.record.failure import CRASH, Failure
-from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.record.node_logs import LogLine
 from splitbrain.harness.report.timeline.text import truncate
-from splitbrain.harness.verdict.signature import normalize
+from splitbrain.harness.run.checks.signature import normalize
+from splitbrain.harness.store.events import Event, Kind
+from splitbrain.harness.store.failure import CRASH, Failure
+from splitbrain.harness.store.node_events import NodeEvent
+from splitbrain.harness.store.node_logs import LogLine
 
 LOG_ROWS = 3
 LOG_CHARS = 160  # in each row

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from splitbrain.harness.record.events import Event, Kind
+from splitbrain.harness.store.events import Event, Kind
 
 WORD = re.compile(r"\w[\w-]{2,}")
 WORDS_MAX = 200

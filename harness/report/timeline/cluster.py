@@ -15,27 +15,27 @@ from dataclasses import dataclass
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness import systems
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.config.credentials.settings import concealed
-from splitbrain.harness.config.own_code import short
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.liveness import LivenessRecord
-from splitbrain.harness.plan.search import CLIENT_SETTINGS, nondefault_settings
-from splitbrain.harness.record.events import Event, Kind, merge
-from splitbrain.harness.record.failure import LIVENESS, Failure
-from splitbrain.harness.record.fault_events import fault_events
-from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.record.node_logs import LogLine
-from splitbrain.harness.record.quorums import Suspect
+from splitbrain.harness.definition import drivers
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.config.credentials.settings import concealed
+from splitbrain.harness.definition.config.own_code import short
+from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.liveness import LivenessRecord
+from splitbrain.harness.definition.plan.search import CLIENT_SETTINGS, nondefault_settings
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events
 from splitbrain.harness.report.timeline.text import COUNTED, ROWS_MAX, render
-from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.harness.verdict.progress import check_liveness
-from splitbrain.harness.verdict.stale_reads import with_stale_read
+from splitbrain.harness.run.checks.progress import check_liveness
+from splitbrain.harness.run.checks.stale_reads import with_stale_read
+from splitbrain.harness.store.events import Event, Kind, merge
+from splitbrain.harness.store.failure import LIVENESS, Failure
+from splitbrain.harness.store.fault_events import fault_events
+from splitbrain.harness.store.node_events import NodeEvent
+from splitbrain.harness.store.node_logs import LogLine
+from splitbrain.harness.store.quorums import Suspect
 
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
@@ -181,7 +181,7 @@ class ClusterTimeline:
 
     def _summary(self) -> list[str]:
         plan, config = self.plan, self.plan.config
-        system = systems.by_name(config.system)
+        system = drivers.by_name(config.system)
         operations = sum(op.type == "invoke" and isinstance(op.process, int) for op in self.ops)
         bug = f" with the seeded bug {config.bug}" if config.bug else ""
         nodes, faults = counted(len(plan.nodes), "node"), counted(len(plan.faults), "fault")

@@ -35,19 +35,19 @@ import msgspec
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.config.own_code import short
+from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.record import files, member_requests, node_events, node_logs
-from splitbrain.harness.record.events import NEMESIS, Event, Kind
-from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
-from splitbrain.harness.record.fault_events import KILLS, FaultJournal, event_id
-from splitbrain.harness.record.node_events import Leadership
-from splitbrain.harness.record.quorums import Suspect
-from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report.timeline import blamed_node
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
 from splitbrain.harness.report.timeline.text import HEADER, row, truncate
+from splitbrain.harness.store import files, member_requests, node_events, node_logs
+from splitbrain.harness.store.events import NEMESIS, Event, Kind
+from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
+from splitbrain.harness.store.fault_events import KILLS, FaultJournal, event_id
+from splitbrain.harness.store.node_events import Leadership
+from splitbrain.harness.store.quorums import Suspect
+from splitbrain.harness.store.results import read_results
 
 TITLE = "From cause to symptom:"
 ROWS_MAX = 10

@@ -8,8 +8,8 @@ from typing import Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.values import show
-from splitbrain.harness.record.events import Event, Kind
 from splitbrain.harness.report.timeline.text import truncate
+from splitbrain.harness.store.events import Event, Kind
 
 READS = ("read", "dequeue", "look")  # for these, an empty result is shown
 VIOLATION_MARK = "   <== violation"

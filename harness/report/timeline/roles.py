@@ -7,10 +7,10 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.checkers.history import Op
-from splitbrain.harness.record import node_events
-from splitbrain.harness.record.failure import Failure
-from splitbrain.harness.record.fault_events import event_id
-from splitbrain.harness.record.node_events import Leadership, NodeEvent
+from splitbrain.harness.store import node_events
+from splitbrain.harness.store.failure import Failure
+from splitbrain.harness.store.fault_events import event_id
+from splitbrain.harness.store.node_events import Leadership, NodeEvent
 
 STARTUP_S = 0.05  # by then, the first poll has seen the first leader
 POLL_LAG_S = 0.5  # a node may lead for this long before a poll shows it

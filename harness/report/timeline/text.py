@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.record.events import NEMESIS, Event, Kind
+from splitbrain.harness.store.events import NEMESIS, Event, Kind
 
 HEADER = "   seconds  source      event"
 ROWS_MAX = 70

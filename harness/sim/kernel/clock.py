@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 
-from splitbrain.harness.config.seeds import HasTime
+from splitbrain.harness.seeds import HasTime
 from splitbrain.nemesis.target import RIGHT_CLOCK, ClockRule
 
 EPOCH_S = 1_700_000_000  # the wall clock at the start of a simulation

@@ -4,8 +4,8 @@ Theory of operation
     Time is an integer number of microseconds. The loop runs every ready callback, then jumps to the next timer.
     Ready callbacks run in the order in which they were scheduled, as asyncio guarantees. Timers that are due at the
     same time run in the order in which they were set. (asyncio guarantees no order for those, so the subclass in
-    `harness.sim.world.loop` draws one from the seed.) A program whose only inputs are seeded random number generators
-    is therefore deterministic.
+    `harness.addons.asyncio.sim.world.loop` draws one from the seed.) A program whose only inputs are seeded random
+    number generators is therefore deterministic.
 
     Here the hour takes one step, `b` precedes `c` because it was set first, and `call_soon` precedes both:
 

@@ -1,7 +1,7 @@
 """Simulated links between hosts, with delay, loss, duplication and the faults of the nemesis.
 
 The links carry two kinds of traffic. A message is a Python value, which `send` delivers once, twice or never. A segment
-is a piece of a TCP stream: this module only draws its delay and its loss, and `harness.sim.net.pipe` delivers it.
+is a piece of a TCP stream: this module only draws its delay and its loss, and `harness.sim.pipe` delivers it.
 
 Theory of operation
     Each direction of each link has its own random number generator, whose values depend on the time of sending. So
@@ -32,7 +32,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.config.seeds import HasRandom, Streams, TimedRandom
+from splitbrain.harness.seeds import HasRandom, Streams, TimedRandom
 from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.plan.rules import rule_of

@@ -1,6 +1,6 @@
 """The interfaces that the simulator's lower layers need from a world (one run), its hosts and their processes.
 
-`harness.sim.world` implements them. They keep the lower layers from importing that package.
+`harness.addons.asyncio.sim.world` implements them. They keep the lower layers from importing that package.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork

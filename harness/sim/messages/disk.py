@@ -10,7 +10,7 @@ keeps a random prefix of the unsynced records, because a kernel may write pages 
     after crash a b, or a b c, or a b c d, or a b c d e
 
 Faults are set by a `nemesis.target.DiskRule`. A failed write or sync raises `DiskError` in the process. A record that
-was corrupted, or hit by a misdirected write, reads as `Damaged`. `harness.sim.fs.disk` models bytes and files.
+was corrupted, or hit by a misdirected write, reads as `Damaged`. `harness.sim.disk` models bytes and files.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.config.seeds import TimedRandom, below
+from splitbrain.harness.seeds import TimedRandom, below
 from splitbrain.harness.sim.kernel.failures import NothingToDamage, enospc
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule

@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from splitbrain.harness.config.seeds import HasRandom
+from splitbrain.harness.seeds import HasRandom
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed, DiskError, eio
 from splitbrain.harness.sim.kernel.loop import SimLoop

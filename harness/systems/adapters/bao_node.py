@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 import time
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused
 from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
-from splitbrain.harness.systems.contract import Node, Refused
 
 
 def config_file(node: Node, extra_lines: str, snapshot_entries: int = 0) -> str:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from splitbrain.harness.definition.drivers.contract import Node
 from splitbrain.harness.systems.adapters.sql import Db, Sql, open_connection
-from splitbrain.harness.systems.contract import Node
 
 #: Runs beside the first node, whose address is `$0`, until the cluster is initialized; a file records that for later
 #: starts.

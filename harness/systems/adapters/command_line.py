@@ -19,10 +19,17 @@ import subprocess
 from collections.abc import Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import (
+    Node,
+    Refused,
+    System,
+    filled,
+    offered_if,
+    time_left_s,
+)
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
+from splitbrain.harness.definition.drivers.node_commands import CommandFailed, CommandResult
 from splitbrain.harness.systems.adapters.guarded import OneKey, has_conditional_write
-from splitbrain.harness.systems.contract import Node, Refused, System, filled, offered_if, time_left_s
-from splitbrain.harness.systems.damaged_values import decode_value
-from splitbrain.harness.systems.node_commands import CommandFailed, CommandResult
 
 
 class CommandClient:

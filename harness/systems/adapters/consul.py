@@ -8,10 +8,10 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, HttpSystem, NotConnected
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Node, Refused
-from splitbrain.harness.systems.damaged_values import decode_value
 
 TTL_MS_MIN = 10_000
 SETTINGS = {

@@ -10,6 +10,8 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import PANICS, Node, Refused, System
+from splitbrain.harness.definition.drivers.custom_faults import fault
 from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.etcd_gateway import (
     Coordination,
@@ -24,8 +26,6 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
 from splitbrain.harness.systems.adapters.guarded import Guarded
 from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected, tls_context_of
 from splitbrain.harness.systems.adapters.polling import PollConnections
-from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
-from splitbrain.harness.systems.custom_faults import fault
 
 #: Under load, members are rarely at the same revision. So each also reports its keys at the latest multiple of this
 #: number, where they can be compared.

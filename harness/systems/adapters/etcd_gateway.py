@@ -9,10 +9,10 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import COMPACTED, Aborted, Refused, client_state
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.http import BadStatus, Http
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import COMPACTED, Aborted, Refused, client_state
-from splitbrain.harness.systems.damaged_values import decode_value
 
 KEYS_MAX = 1_000
 _EXTERNAL_KEY = b64encode(b'"splitbrain_').decode()  # twelve bytes, so it also starts a longer encoding

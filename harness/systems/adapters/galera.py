@@ -10,9 +10,9 @@ from typing import Any
 import pymysql
 from pymysql.constants import ER
 
+from splitbrain.harness.definition.drivers.contract import Aborted, Node, Refused
 from splitbrain.harness.systems.adapters.mysql import MariaDB, execute
 from splitbrain.harness.systems.adapters.sql_table import StatementResult
-from splitbrain.harness.systems.contract import Aborted, Node, Refused
 
 #: The start script, modelled on Galera's own service file. On a restart, it first runs InnoDB's recovery to learn the
 #: node's position in the cluster's history. Only the very first start of the first node bootstraps a new cluster.

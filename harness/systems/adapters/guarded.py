@@ -26,7 +26,7 @@ import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
 
-from splitbrain.harness.systems.contract import Refused, offered_if, operation_effects
+from splitbrain.harness.definition.drivers.contract import Refused, offered_if, operation_effects
 
 TRIES = 30
 Values = dict[str, Any]

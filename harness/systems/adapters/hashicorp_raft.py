@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node
 from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.words import SNAPSHOT_ENTRIES, RaftServer, compiled_server
-from splitbrain.harness.systems.contract import Node
 
 
 class HashiCorpRaft(RaftServer):

@@ -17,8 +17,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from splitbrain.harness.systems.adapters.guarded import OneKey, has_conditional_write
-from splitbrain.harness.systems.contract import (
+from splitbrain.harness.definition.drivers.contract import (
     Node,
     System,
     filled,
@@ -26,8 +25,9 @@ from splitbrain.harness.systems.contract import (
     offered_if,
     operation_effects,
 )
-from splitbrain.harness.systems.damaged_values import PREFIX as UNDECODABLE
-from splitbrain.harness.systems.damaged_values import decode_value
+from splitbrain.harness.definition.drivers.damaged_values import PREFIX as UNDECODABLE
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
+from splitbrain.harness.systems.adapters.guarded import OneKey, has_conditional_write
 
 CONTINUE = 100
 ACCEPTED = 202

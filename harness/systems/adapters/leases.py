@@ -16,7 +16,7 @@ import uuid
 import weakref
 from typing import Any, ClassVar
 
-from splitbrain.harness.systems.contract import Refused
+from splitbrain.harness.definition.drivers.contract import Refused
 
 
 class Leases:

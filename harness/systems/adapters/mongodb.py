@@ -21,8 +21,8 @@ from pymongo.errors import (
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
+from splitbrain.harness.definition.drivers.contract import PANICS, Aborted, Node, Refused, System
 from splitbrain.harness.systems.adapters.http import open_socket, url_host
-from splitbrain.harness.systems.contract import PANICS, Aborted, Node, Refused, System
 
 Client = MongoClient[Any]
 

@@ -8,10 +8,10 @@ from typing import Any
 import pymysql
 from pymysql.constants import CLIENT, ER
 
+from splitbrain.harness.definition.drivers.contract import PANICS, Aborted, Node
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.sql_table import SETUP_TIMEOUT_S, SqlSystem
-from splitbrain.harness.systems.contract import PANICS, Aborted, Node
-from splitbrain.harness.systems.damaged_values import decode_value
 
 #: To be completed with an expression for the new value, in which `v` is the stored value and `values(v)` the given one.
 UPSERT = "insert into kv.kv values (?, ?) on duplicate key update v = "

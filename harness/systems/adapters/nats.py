@@ -13,10 +13,10 @@ from nats.js import JetStreamContext
 from nats.js.errors import BucketNotFoundError, KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
 from nats.js.kv import KeyValue
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused, System, client_state
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.http import Http, tls_context_of, url_host
-from splitbrain.harness.systems.contract import Node, Refused, System, client_state
-from splitbrain.harness.systems.damaged_values import decode_value
 
 ROUTE_PORT, MONITORING_PORT = 6222, 8222
 BUCKET, STREAM = "kv", "log"

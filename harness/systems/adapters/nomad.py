@@ -7,9 +7,9 @@ import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.http import CONFLICT, BadStatus, Http, HttpSystem
-from splitbrain.harness.systems.contract import Node, Refused
-from splitbrain.harness.systems.damaged_values import decode_value
 
 #: Servers only. No update check, no cloud fingerprinting, and no search for a Consul agent.
 SETTINGS = """\

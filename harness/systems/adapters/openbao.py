@@ -6,9 +6,9 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused
 from splitbrain.harness.systems.adapters.bao_node import Unsealer, config_file, is_active
 from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, HttpSystem
-from splitbrain.harness.systems.contract import Node, Refused
 
 READY_KEY = "ready"  # a key that is written when the cluster has formed
 

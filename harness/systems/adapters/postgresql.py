@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import PANICS, Node
 from splitbrain.harness.systems.adapters.sql import Db, Sql, open_connection
-from splitbrain.harness.systems.contract import PANICS, Node
 
 DEBIAN_BIN_DIRECTORIES = tuple(f"/usr/lib/postgresql/{version}/bin" for version in range(20, 11, -1))
 

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused, System
 from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.http import Http, NotConnected
-from splitbrain.harness.systems.contract import Node, Refused, System
 
 CHANGE_TIMEOUT_S = 3.0
 SUCCESS, REQUEST_DENIED = 0, 6  # of the library's `FAIL_REASON`

@@ -12,9 +12,9 @@ from typing import Any
 
 import pika
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused, System, time_left_s
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.http import tls_context_of
-from splitbrain.harness.systems.contract import Node, Refused, System, time_left_s
-from splitbrain.harness.systems.damaged_values import decode_value
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # the one on the PATH switches to another user
 SETTINGS = """\

@@ -6,10 +6,10 @@ from typing import Any
 
 import redis
 
+from splitbrain.harness.definition.drivers.contract import PANICS, Node, Refused
 from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.adapters.redis_client import connection_to
 from splitbrain.harness.systems.adapters.redis_protocol import RedisSystem
-from splitbrain.harness.systems.contract import PANICS, Node, Refused
 
 SENTINEL_PORT = 26379
 

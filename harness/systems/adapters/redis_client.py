@@ -12,7 +12,7 @@ from typing import Any
 
 import redis
 
-from splitbrain.harness.systems.contract import operation_effects
+from splitbrain.harness.definition.drivers.contract import operation_effects
 
 #: A replica, a server that is loading its data, and one that redirects, reject a command before they perform it.
 REFUSALS: tuple[type[BaseException], ...] = (

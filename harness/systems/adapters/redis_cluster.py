@@ -6,9 +6,9 @@ from typing import Any
 
 import redis
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused
 from splitbrain.harness.systems.adapters.redis import Redis
 from splitbrain.harness.systems.adapters.redis_client import connection_to
-from splitbrain.harness.systems.contract import Node, Refused
 
 SHARDS = 3
 SLOTS = 16_384

@@ -15,9 +15,9 @@ import importlib
 import json
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node, System
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.contract import Node, System
-from splitbrain.harness.systems.damaged_values import decode_value
 
 SCAN_BATCH = 1_000
 #: A Lua script: if the key has the value ARGV[1], set it to ARGV[2] and return 1; otherwise return 0.

@@ -14,10 +14,10 @@ import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from splitbrain.harness.definition.drivers.contract import Aborted, Node, System, client_state, time_left_s
 from splitbrain.harness.systems.adapters import db_api
 from splitbrain.harness.systems.adapters.guarded import TRIES
 from splitbrain.harness.systems.adapters.transactions import Transactions
-from splitbrain.harness.systems.contract import Aborted, Node, System, client_state, time_left_s
 
 _AFTER_ALL_KEYS = "zzzz"  # in any collation, since a prefix is followed by digits
 _IN_TRANSACTION = "is_in_transaction"  # a key of `client_state`

@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node
+from splitbrain.harness.definition.drivers.embedded.adapter import Embedded
 from splitbrain.harness.systems.adapters.db_api import is_lock_conflict
 from splitbrain.harness.systems.adapters.sql_table import SqlTable
-from splitbrain.harness.systems.contract import Node
-from splitbrain.harness.systems.embedded.adapter import Embedded
 
 BUSY_TIMEOUT_S = 0.5
 

@@ -28,8 +28,8 @@ import socket
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.harness.systems.contract import Node, Refused, System
-from splitbrain.harness.systems.damaged_values import decode_value
+from splitbrain.harness.definition.drivers.contract import Node, Refused, System
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 
 CHANGE_TIMEOUT_S = 3.0
 #: The snapshot thresholds that sweeps draw; a repeated one is drawn more often. At 8 a snapshot is always fresh, and

@@ -13,11 +13,11 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 from kazoo.protocol.serialization import Connect
 
+from splitbrain.harness.definition.drivers.contract import Node, Refused
+from splitbrain.harness.definition.drivers.damaged_values import decode_value
 from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.http import open_socket, url_host
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Node, Refused
-from splitbrain.harness.systems.damaged_values import decode_value
 
 #: A session's timeout is this multiple of the lease's TTL. Followers report their clients' activity to the leader only
 #: periodically, so the leader may count the timeout from a time before the last renewal.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.drivers.contract import Node, System
 from splitbrain.harness.systems.adapters.http import open_socket
 from splitbrain.harness.systems.adapters.znodes import Znodes
-from splitbrain.harness.systems.contract import Node, System
 
 JARS = "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar"  # as Debian has them
 SETTINGS = """tickTime=500

@@ -1,5 +1,5 @@
 /* Answers the CPUID instruction with a fixed Intel Haswell without RDRAND, so that libraries choose the same code on
- * every machine. The simulator has checked that the real CPU has these features (harness/clusters/virtual/cpu.py). */
+ * every machine. The simulator has checked that the real CPU has these features (harness/addons/virtual/cpu.py). */
 #include "virtual_time.h"
 
 #include <cpuid.h>

@@ -59,7 +59,7 @@ void perform_sysinfo(struct thread *thread) {
   return_data(thread, arg(thread, 1), &machine, sizeof machine, 0);
 }
 
-/* The release is that of `LAST_KNOWN_CALL`, as in harness/clusters/virtual/file_view.py. */
+/* The release is that of `LAST_KNOWN_CALL`, as in harness/addons/virtual/file_view.py. */
 void perform_uname(struct thread *thread) {
   struct utsname kernel = {"Linux", "", "5.15.0", "#1 SMP", "x86_64", "(none)"};
   gethostname(kernel.nodename, sizeof kernel.nodename);

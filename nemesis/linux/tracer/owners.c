@@ -11,7 +11,7 @@
 #include <string.h>
 #include <sys/xattr.h>
 
-#define ATTRIBUTE "user.splitbrain.owner" /* as in harness/clusters/virtual/images/tree.py */
+#define ATTRIBUTE "user.splitbrain.owner" /* as in harness/addons/virtual/images/tree.py */
 #define UNCHANGED ((uint32_t)-1)
 
 static bool has_attribute(mode_t mode) { return S_ISREG(mode) || S_ISDIR(mode); }

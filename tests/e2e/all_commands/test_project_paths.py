@@ -11,12 +11,12 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config, load
-from splitbrain.harness.config.table import SETTINGS
-from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.record import store
-from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config, load
+from splitbrain.harness.definition.config.table import SETTINGS
+from splitbrain.harness.search.nightly.settings import Suite
+from splitbrain.harness.search.reproduce import corpus
+from splitbrain.harness.store import store
 
 FAILURE = corpus.FailureRecord(suite="s", signature="x", since="", found_by="")
 #: Settings that go together; each `{}` is a file or directory of the project.

@@ -10,16 +10,16 @@ from urllib.parse import quote
 
 import pytest
 
-from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.config.credentials.detection import is_secret
-from splitbrain.harness.nightly import recheck
+from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.definition.config.credentials.detection import is_secret
+from splitbrain.harness.search.nightly import recheck
 from tests.support.leaks import PASSWORD, leaks
 
 URL = f"postgres://app:{quote(PASSWORD)}@db/app"
 CODE = f"""
 import hashlib, logging, urllib.parse
-from splitbrain.harness.workloads.base import Option
-from splitbrain.harness.workloads.register import RegisterWorkload
+from splitbrain.harness.definition.workloads.base import Option
+from splitbrain.harness.definition.workloads.register import RegisterWorkload
 
 def is_right(password):
     return hashlib.sha256(password.encode()).hexdigest() == {hashlib.sha256(PASSWORD.encode()).hexdigest()!r}

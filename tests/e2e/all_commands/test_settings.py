@@ -13,18 +13,18 @@ import msgspec
 import pytest
 
 import splitbrain
-from splitbrain.harness.campaign.results_file import Header
 from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import run
-from splitbrain.harness.config import Config, Resolved, ScenarioConfig, flags
-from splitbrain.harness.config.choices import GIVEN
-from splitbrain.harness.config.table import SCENARIO_SETTINGS, SETTINGS
+from splitbrain.harness.definition.config import Config, Resolved, ScenarioConfig, flags
+from splitbrain.harness.definition.config.choices import GIVEN
+from splitbrain.harness.definition.config.table import SCENARIO_SETTINGS, SETTINGS
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.subjects import settings, single_run, subject_of
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.fitting import DECLARED
-from splitbrain.harness.subjects.prepare import SINGLE_RUN, Prepared, prepare
+from splitbrain.harness.search.subjects import settings, single_run, subject_of
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.fitting import DECLARED
+from splitbrain.harness.search.subjects.prepare import SINGLE_RUN, Prepared, prepare
+from splitbrain.harness.search.sweep.results_file import Header
 from tests.support.planning import plan_of_run
 
 CODE = """

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import splitbrain
+from splitbrain.harness.addons.serve.app import make_app
+from splitbrain.harness.addons.serve.site import Site
 from splitbrain.harness.report.page import page_of
-from splitbrain.harness.serve.app import make_app
-from splitbrain.harness.serve.site import Site
 from tests.support.asgi import request
 
 CODE = """

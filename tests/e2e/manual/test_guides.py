@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
-from splitbrain.harness.nightly import recheck
-from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.search.nightly import recheck
+from splitbrain.harness.search.reproduce.evidence import Evidence
 from splitbrain.nemesis.linux import tc
 from splitbrain.nemesis.target import LinkRule, Ruleset
 from tests import manual

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.transactions.isolation import MODELS
-from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.definition.workloads import WORKLOADS
 from tests import manual
 
 ROOT = Path(__file__).parents[3]

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.nightly import recheck
-from splitbrain.harness.reproduce import evidence
+from splitbrain.harness.search.nightly import recheck
+from splitbrain.harness.search.reproduce import evidence
 from tests.e2e.nightly.test_ci_jobs import project  # noqa: F401 - a fixture
 
 BROKEN, FIXED = (f"async def broken(sim):\n    assert {holds}\n" for holds in ("False", "1"))

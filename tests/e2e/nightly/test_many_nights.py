@@ -15,8 +15,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 from msgspec.structs import replace
 
-from splitbrain.harness.campaign import time_budget
-from splitbrain.harness.nightly import (
+from splitbrain.harness.run.checks.base import Check, anomaly_details
+from splitbrain.harness.run.checks.signature import Signature
+from splitbrain.harness.search.nightly import (
     context,
     examination,
     night,
@@ -27,15 +28,14 @@ from splitbrain.harness.nightly import (
     suite_trials,
     tested_code,
 )
-from splitbrain.harness.record.circumstance import Circumstance
-from splitbrain.harness.reproduce import corpus
-from splitbrain.harness.reproduce.evidence import Evidence
-from splitbrain.harness.reproduce.forms import FormName
-from splitbrain.harness.subjects import fitting
-from splitbrain.harness.subjects.base import Reduction, result_of
-from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.verdict.checks import Check, anomaly_details
-from splitbrain.harness.verdict.signature import Signature
+from splitbrain.harness.search.reproduce import corpus
+from splitbrain.harness.search.reproduce.evidence import Evidence
+from splitbrain.harness.search.reproduce.forms import FormName
+from splitbrain.harness.search.subjects import fitting
+from splitbrain.harness.search.subjects.base import Reduction, result_of
+from splitbrain.harness.search.subjects.cluster import ClusterSubject
+from splitbrain.harness.search.sweep import time_budget
+from splitbrain.harness.store.circumstance import Circumstance
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
 
@@ -461,7 +461,7 @@ def test_only_one_seed_runs_until_each_basic_check_has_run_however_long_it_takes
 ):
     project.has_basic_checks, project.cluster = True, cluster
     monkeypatch.setattr(time_budget.TimeBudget, "seconds_of", lambda *_: 7200)
-    monkeypatch.setattr("splitbrain.harness.subjects.variation.why_not_runnable", lambda _config: "")
+    monkeypatch.setattr("splitbrain.harness.search.subjects.variation.why_not_runnable", lambda _config: "")
     run = project._run
     project._run = lambda task: replace(run(task), is_unreached=bool(task.basic_check and task.deadline))
     names = applicable_checks(project.night(budget="2s"))

@@ -11,20 +11,20 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.plugins import own_code
-from splitbrain.harness import plan as plans
-from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER
 from splitbrain.harness.commands.nightly import _next_step
-from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import night as nights
-from splitbrain.harness.nightly import plain_text, recheck, reports, settings
-from splitbrain.harness.nightly.findings import Finding, Night, SuiteCampaign
-from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.record.files import try_lock
-from splitbrain.harness.reproduce import corpus, evidence, trials
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Result, Task, result_of
-from splitbrain.harness.subjects.prepare import Prepared
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.search.nightly import night as nights
+from splitbrain.harness.search.nightly import plain_text, recheck, reports, settings
+from splitbrain.harness.search.nightly.findings import Finding, Night, SuiteCampaign
+from splitbrain.harness.search.nightly.settings import Suite
+from splitbrain.harness.search.reproduce import corpus, evidence, trials
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Result, Task, result_of
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.sweep.tally import GIVEN_UP_AFTER
+from splitbrain.harness.store.files import try_lock
 from tests.tiers import failing_plan
 
 SETTINGS = """

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.virtual import cpu
-from splitbrain.harness.nightly import examination, night, recheck
-from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.addons.virtual import cpu
+from splitbrain.harness.search.nightly import examination, night, recheck
+from splitbrain.harness.search.reproduce.evidence import Evidence
 from tests.support import one_register
 
 CHECKER = "class Anything:\n    def check(self, history):\n        return []\n"

@@ -15,13 +15,13 @@ import pytest
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.plugins.own_code import module_from_file
-from splitbrain.harness.config import Config, ScenarioConfig
-from splitbrain.harness.config.flags import command_of
-from splitbrain.harness.nightly import night as nights
-from splitbrain.harness.nightly import recheck
-from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.definition.config import Config, ScenarioConfig
+from splitbrain.harness.definition.config.flags import command_of
 from splitbrain.harness.run.roles import Roles
-from splitbrain.harness.subjects import base
+from splitbrain.harness.search.nightly import night as nights
+from splitbrain.harness.search.nightly import recheck
+from splitbrain.harness.search.reproduce.evidence import Evidence
+from splitbrain.harness.search.subjects import base
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent

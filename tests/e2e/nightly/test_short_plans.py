@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.nightly import examination, recheck
-from splitbrain.harness.reproduce import corpus
-from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.definition.workloads import WORKLOADS
+from splitbrain.harness.search.nightly import examination, recheck
+from splitbrain.harness.search.reproduce import corpus
 from tests.support import brief_bugs
 
 LENGTH_S = 100

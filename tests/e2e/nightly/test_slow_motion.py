@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness.nightly import quotas
-from splitbrain.harness.reproduce import corpus, slow_motion, trials
-from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.search.nightly import quotas
+from splitbrain.harness.search.reproduce import corpus, slow_motion, trials
+from splitbrain.harness.search.reproduce.evidence import Evidence
 from splitbrain.nemesis.plan.faults import Latency, Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from tests.support import timed_bugs

@@ -5,17 +5,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import quotas
-from splitbrain.harness.nightly.findings import Finding
-from splitbrain.harness.nightly.recheck import Recheck
-from splitbrain.harness.plan import draw
-from splitbrain.harness.reproduce import corpus, trials
-from splitbrain.harness.reproduce.evidence import Evidence
-from splitbrain.harness.reproduce.forms import FormName
-from splitbrain.harness.shrink import cut
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan import draw
+from splitbrain.harness.search.nightly import quotas
+from splitbrain.harness.search.nightly.findings import Finding
+from splitbrain.harness.search.nightly.recheck import Recheck
+from splitbrain.harness.search.reproduce import corpus, trials
+from splitbrain.harness.search.reproduce.evidence import Evidence
+from splitbrain.harness.search.reproduce.forms import FormName
+from splitbrain.harness.search.shrink import cut
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import Prepared
 
 RECORD = corpus.FailureRecord(suite="s", signature="", since="", found_by="", in_suite=Evidence(1, 1))
 

@@ -9,12 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
+from splitbrain.harness.definition.plan import read as read_plan
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.nightly import examination, night, quotas, recheck, settings, suite_trials
-from splitbrain.harness.plan import read as read_plan
-from splitbrain.harness.reproduce import corpus, exact_form, trials
-from splitbrain.harness.reproduce.evidence import Evidence
-from splitbrain.harness.subjects import run_task
+from splitbrain.harness.search.nightly import examination, night, quotas, recheck, settings, suite_trials
+from splitbrain.harness.search.reproduce import corpus, exact_form, trials
+from splitbrain.harness.search.reproduce.evidence import Evidence
+from splitbrain.harness.search.subjects import run_task
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger

@@ -7,12 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain import Config
-from splitbrain.harness import plan as plans
-from splitbrain.harness.nightly import settings as nightly_settings
-from splitbrain.harness.nightly import tested_code
-from splitbrain.harness.record import own_files, version
-from splitbrain.harness.reproduce.corpus import FailureRecord
-from splitbrain.harness.subjects.code_version import PlanCode, file_sha256
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.search.nightly import settings as nightly_settings
+from splitbrain.harness.search.nightly import tested_code
+from splitbrain.harness.search.reproduce.corpus import FailureRecord
+from splitbrain.harness.search.subjects.code_version import PlanCode, file_sha256
+from splitbrain.harness.store import own_files, version
 from tests.support.command import user_code_unloaded
 
 ADAPTERS = Path(__file__).parents[2] / "released/1cfa17a6/programs/base_classes.py"
@@ -75,7 +75,7 @@ def test_no_move_of_our_classes_changes_what_a_stored_digest_means(adapters, nam
 
     today, file_of = code_of(adapters, name), own_files.file_of
     monkeypatch.setattr(own_files, "file_of", after_move)
-    monkeypatch.setattr("splitbrain.harness.subjects.code_version.file_of", after_move)
+    monkeypatch.setattr("splitbrain.harness.search.subjects.code_version.file_of", after_move)
     assert code_of(adapters, name) == today
 
 
@@ -84,7 +84,7 @@ def test_the_next_upgrade_keeps_todays_digest(adapters, monkeypatch):
         return b"another content" if own_files.is_own(path) else file_sha256(path)
 
     today = code_of(adapters, "Tuned")
-    monkeypatch.setattr("splitbrain.harness.subjects.code_version.file_sha256", after_upgrade)
+    monkeypatch.setattr("splitbrain.harness.search.subjects.code_version.file_sha256", after_upgrade)
     upgraded = code_of(adapters, "Tuned")
     assert upgraded.digest() == today.digest()
 

@@ -7,8 +7,8 @@ import pytest
 
 from splitbrain import Op
 from splitbrain.checkers import read_history
-from splitbrain.harness.record.acceptances import Acceptances
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.store.acceptances import Acceptances
+from splitbrain.harness.store.recorder import Recorder
 
 ADAPTER = '''
 from splitbrain.adapters import HttpSystem

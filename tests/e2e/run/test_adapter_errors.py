@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.systems import adapter_errors
+from splitbrain.harness.definition.drivers import adapter_errors
 from tests.support import mistaken
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]

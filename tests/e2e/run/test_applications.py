@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness.plan.run_kinds import configure_seed
-from splitbrain.harness.plan.sweep import Sweep
+from splitbrain.harness.definition.plan.run_kinds import configure_seed
+from splitbrain.harness.definition.plan.sweep import Sweep
 from tests.support import payments
 
 pytestmark = pytest.mark.usefixtures("host_tracer")

@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import commands
-from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import bugs
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
 
 TWO_PORTS = ["--node", "a@b:23", "--node", "a@c:24=10.0.0.1"]
 SHORT = ["--time-limit", "8", "--rate", "60"]
@@ -342,8 +342,8 @@ def test_an_interrupted_command_speaks_of_a_run_only_where_there_is_one(
 @pytest.mark.parametrize(
     "moment",
     [
-        "splitbrain.harness.plan.draw",
-        "splitbrain.harness.plan.model.encode",
+        "splitbrain.harness.definition.plan.draw",
+        "splitbrain.harness.definition.plan.model.encode",
         "splitbrain.harness.run.execute.make_cluster",
     ],
 )
@@ -377,7 +377,7 @@ def test_a_run_that_was_interrupted_after_it_began_says_where_it_is(cli, monkeyp
     def interrupted(_execution):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("splitbrain.harness.subjects.cluster.present", interrupted)
+    monkeypatch.setattr("splitbrain.harness.search.subjects.cluster.present", interrupted)
     code, _, err = cli("run", "--store", tmp_path, "--seed", "1", *SHORT)
     (run_dir,) = tmp_path.glob("*-seed1")
     assert code == 2

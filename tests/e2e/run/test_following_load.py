@@ -7,12 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import read_history
-from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.record import files, store
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.store import files, store
 
 pytestmark = pytest.mark.integration
 

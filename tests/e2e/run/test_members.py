@@ -7,14 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness.config import Config, Resolved
-from splitbrain.harness.config.situations import Situation
-from splitbrain.harness.plan.model import REVISION, draw
-from splitbrain.harness.record import files, member_requests, node_events
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.definition.config import Config, Resolved
+from splitbrain.harness.definition.config.situations import Situation
+from splitbrain.harness.definition.plan.model import REVISION, draw
+from splitbrain.harness.run.checks import reach
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.store import files, member_requests, node_events
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

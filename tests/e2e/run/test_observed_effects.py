@@ -5,16 +5,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness import plan as plans
-from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.config import Config, Resolved
-from splitbrain.harness.record import files
-from splitbrain.harness.record.performed import performed
-from splitbrain.harness.record.results import read_results
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config, Resolved
+from splitbrain.harness.run.checks import reach
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.search.sweep.tally import Tally
+from splitbrain.harness.store import files
+from splitbrain.harness.store.performed import performed
+from splitbrain.harness.store.results import read_results
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

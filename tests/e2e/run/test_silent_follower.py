@@ -7,8 +7,8 @@ from unittest import mock
 import pytest
 
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record.facts import FollowerWait, RunRecord
 from splitbrain.harness.run import silent_follower
+from splitbrain.harness.store.facts import FollowerWait, RunRecord
 from tests.support import in_sync
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]

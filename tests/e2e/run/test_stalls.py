@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.config import Config, Resolved
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import Config, Resolved
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

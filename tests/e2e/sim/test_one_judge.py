@@ -11,9 +11,9 @@ from splitbrain.checkers import History, Op, model_by_name
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.harness.run.checks.failures import find_violations
+from splitbrain.harness.run.checks.linearizable import judge_run
 from splitbrain.harness.run.prefix_checker import check_prefix
-from splitbrain.harness.verdict.failures import find_violations
-from splitbrain.harness.verdict.linearizable import judge_run
 
 SCENARIO = """
 async def test_it(sim):

@@ -8,17 +8,17 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan import draw
+from splitbrain.harness.definition.plan import read as read_plan
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan import draw
-from splitbrain.harness.plan import read as read_plan
-from splitbrain.harness.record.circumstance import Circumstance
-from splitbrain.harness.record.results import read_run
-from splitbrain.harness.reproduce import corpus, improvement, trials
-from splitbrain.harness.reproduce.evidence import Evidence
-from splitbrain.harness.reproduce.forms import FormName, FormState
-from splitbrain.harness.shrink.driver import Shrinker
-from splitbrain.harness.subjects import single_run
+from splitbrain.harness.search.reproduce import corpus, improvement, trials
+from splitbrain.harness.search.reproduce.evidence import Evidence
+from splitbrain.harness.search.reproduce.forms import FormName, FormState
+from splitbrain.harness.search.shrink.driver import Shrinker
+from splitbrain.harness.search.subjects import single_run
+from splitbrain.harness.store.circumstance import Circumstance
+from splitbrain.harness.store.results import read_run
 from tests.tiers import stale_read_run
 
 

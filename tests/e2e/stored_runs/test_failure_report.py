@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.record.failure import CRASH, Failure
-from splitbrain.harness.record.results import read_results
+from splitbrain.harness.definition.config.credentials import masking
 from splitbrain.harness.report import page
-from splitbrain.harness.reproduce import bisection
+from splitbrain.harness.search.reproduce import bisection
+from splitbrain.harness.store.failure import CRASH, Failure
+from splitbrain.harness.store.results import read_results
 from tests.support import defective_store
 from tests.support.leaks import PASSWORD, leaks
 from tests.tiers import STALE_READ, cases, found_within, stale_read_run

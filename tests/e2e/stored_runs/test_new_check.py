@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 import splitbrain
-from splitbrain.harness.record import check_kinds
-from splitbrain.harness.verdict import judge
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.run.checks import judge
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.store import check_kinds
 
 pytestmark = pytest.mark.integration
 

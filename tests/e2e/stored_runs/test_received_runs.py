@@ -16,8 +16,8 @@ from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.terminal import EscapingStream
-from splitbrain.harness.config.credentials.masking import mask_bytes
-from splitbrain.harness.record import log_limit, node_logs
+from splitbrain.harness.definition.config.credentials.masking import mask_bytes
+from splitbrain.harness.store import log_limit, node_logs
 
 
 @pytest.fixture(scope="module")

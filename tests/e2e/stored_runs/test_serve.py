@@ -13,16 +13,16 @@ import urllib.request
 import pytest
 
 import splitbrain
-from splitbrain.harness.archive import packing
-from splitbrain.harness.nightly import reports
-from splitbrain.harness.nightly.findings import Finding, Night
-from splitbrain.harness.record import files
+from splitbrain.harness.report.archive import packing
+from splitbrain.harness.search.nightly import reports
+from splitbrain.harness.search.nightly.findings import Finding, Night
+from splitbrain.harness.store import files
 from tests.support.asgi import request
 from tests.tiers import failing_plan
 
 pytest.importorskip("uvicorn", reason="needs the extra `serve`")
-from splitbrain.harness.serve.app import make_app
-from splitbrain.harness.serve.site import Site
+from splitbrain.harness.addons.serve.app import make_app
+from splitbrain.harness.addons.serve.site import Site
 
 EVIL = "<script>alert(1)</script>"
 

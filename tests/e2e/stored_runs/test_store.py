@@ -12,8 +12,8 @@ import shutil
 import pytest
 
 import splitbrain
-from splitbrain.harness.archive import listing, packing, prune
-from splitbrain.harness.record import files
+from splitbrain.harness.report.archive import listing, packing, prune
+from splitbrain.harness.store import files
 from tests.tiers import failing_plan
 
 SETTINGS = {"nodes": 3, "rate_hz": 150, "time_limit_s": 3, "keys": 2, "faults": ("partition-leader",)}

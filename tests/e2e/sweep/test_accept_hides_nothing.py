@@ -5,11 +5,11 @@ import json
 
 import pytest
 
-from splitbrain.harness.config import Config, Resolved
-from splitbrain.harness.nightly.accepted_bugs import AcceptedBugs
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config import Config, Resolved
+from splitbrain.harness.search.nightly.accepted_bugs import AcceptedBugs
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
 from tests.support import six_bugs
 from tests.tiers import cases
 

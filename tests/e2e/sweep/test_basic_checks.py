@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.run import calibration
-from splitbrain.harness.subjects import run_task, settings
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.search.subjects import run_task, settings
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.search.sweep.checklist import Checklist
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.config.deadline import Deadline
-from splitbrain.harness.record.results import read_results
-from splitbrain.harness.reproduce import trials
+from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.run import deadline
-from splitbrain.harness.subjects import run_task, settings
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.search.reproduce import trials
+from splitbrain.harness.search.subjects import run_task, settings
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.store.results import read_results
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.subjects import run_task, settings
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.verdict.hints import EVENTUAL_HINT, OPERATOR_HINT
+from splitbrain.harness.run.checks.hints import EVENTUAL_HINT, OPERATOR_HINT
+from splitbrain.harness.search.subjects import run_task, settings
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
 from tests.support import designs
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.config.deadline import Deadline
-from splitbrain.harness.config.resolve import resolve
-from splitbrain.harness.reproduce import trials
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.definition.config.deadline import Deadline
+from splitbrain.harness.definition.config.resolve import resolve
+from splitbrain.harness.search.reproduce import trials
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import prepare
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 ADAPTER = f"{Path(__file__).parents[2]}/support/hasty/adapter.py:Hasty"
@@ -88,7 +88,7 @@ def test_a_proof_that_shows_an_accepted_bug_is_followed_by_the_next(check, tmp_p
 def test_a_check_that_has_no_time_for_its_proof_is_not_reached(check, monkeypatch):
     hours_s = itertools.count(0, 3600)
     monkeypatch.setattr(
-        "splitbrain.harness.subjects.cluster.time", SimpleNamespace(monotonic=hours_s.__next__)
+        "splitbrain.harness.search.subjects.cluster.time", SimpleNamespace(monotonic=hours_s.__next__)
     )
     result = check("late-replication", basic_check="no-faults", deadline=Deadline(3600))
     assert result.is_unreached

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.record import node_logs
+from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.store import node_logs
 from tests.tiers import cases
 
 pytestmark = pytest.mark.usefixtures("host_tracer")

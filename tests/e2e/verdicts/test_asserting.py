@@ -5,7 +5,7 @@ import pickle
 import pytest
 
 import splitbrain
-from splitbrain.harness.shrink.attempt import attempt
+from splitbrain.harness.search.shrink.attempt import attempt
 from tests.tiers import stale_read_run
 
 

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 import splitbrain
-from splitbrain.harness.record.results import read_results
+from splitbrain.harness.store.results import read_results
 from tests.support.matrix import adapters
 from tests.tiers import cases
 

@@ -13,7 +13,7 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.errors import EXIT_CODES
-from splitbrain.harness.nightly import recheck
+from splitbrain.harness.search.nightly import recheck
 from tests.tiers import cases
 
 NODES = Path(__file__).parents[3] / "examples/maelstrom"

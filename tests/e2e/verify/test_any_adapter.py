@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from splitbrain.harness.clusters.compose import project
+from splitbrain.harness.addons.compose import project
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

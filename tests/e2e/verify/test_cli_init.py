@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.compose import project
+from splitbrain.harness.addons.compose import project
 from splitbrain.harness.commands import verify
 from splitbrain.harness.commands.init import PROTOCOL_PORTS
-from splitbrain.harness.nightly import settings
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.search.nightly import settings
 
 
 def test_an_adapter_its_test_and_a_nightly_job(cli, tmp_path):

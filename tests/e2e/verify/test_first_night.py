@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.nightly import settings
+from splitbrain.harness.search.nightly import settings
 from tests import manual
 
 

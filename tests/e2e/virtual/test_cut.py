@@ -11,14 +11,14 @@ import pytest
 
 from splitbrain.harness.commands import sweep_display
 from splitbrain.harness.commands.progress import RunProgress
-from splitbrain.harness.nightly import context, examination, night, quotas, recheck, settings
-from splitbrain.harness.plan import read as read_plan
-from splitbrain.harness.record.results import read_results
-from splitbrain.harness.reproduce import corpus, replay, trials
-from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.definition.plan import read as read_plan
 from splitbrain.harness.run import runner
-from splitbrain.harness.shrink import cut
-from splitbrain.harness.verdict.signature import Signature
+from splitbrain.harness.run.checks.signature import Signature
+from splitbrain.harness.search.nightly import context, examination, night, quotas, recheck, settings
+from splitbrain.harness.search.reproduce import corpus, replay, trials
+from splitbrain.harness.search.reproduce.evidence import Evidence
+from splitbrain.harness.search.shrink import cut
+from splitbrain.harness.store.results import read_results
 from tests.support import timed_bugs
 
 pytestmark = pytest.mark.integration

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from splitbrain.harness.config.situations import NO_FAULTS_CHECK
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
+from splitbrain.harness.search.subjects.prepare import Prepared
 from tests.support import ring_store
 
 pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.mark.integration]

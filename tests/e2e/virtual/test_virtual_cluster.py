@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.nightly import recheck
+from splitbrain.harness.search.nightly import recheck
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
 

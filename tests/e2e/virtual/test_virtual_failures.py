@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import real_cluster
-from splitbrain.harness.plan import draw
-from splitbrain.harness.reproduce import replay
-from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
-from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan import draw
+from splitbrain.harness.search.nightly import real_cluster
+from splitbrain.harness.search.reproduce import replay
+from splitbrain.harness.search.reproduce.corpus import VERSION, FailureRecord, Saved
+from splitbrain.harness.search.subjects.base import Result
 from tests.support import defective_store
 
 KILL = {

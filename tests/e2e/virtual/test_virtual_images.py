@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import plan as plans
-from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.search.reproduce import corpus
 from tests.support.hosts import output_in_image
 from tests.support.image_archives import accounts, entry, programs, write_archive
 

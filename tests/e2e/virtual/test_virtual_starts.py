@@ -9,12 +9,12 @@ from unittest import mock
 import pytest
 
 import splitbrain
-from splitbrain.harness.clusters.virtual.file_view import FileView
-from splitbrain.harness.config.situations import NO_FAULTS_CHECK
-from splitbrain.harness.record.performed import performed
-from splitbrain.harness.record.results import read_results
+from splitbrain.harness.addons.virtual.file_view import FileView
+from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.run import calibration
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.store.performed import performed
+from splitbrain.harness.store.results import read_results
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 

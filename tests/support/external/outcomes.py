@@ -3,8 +3,8 @@
 import asyncio
 
 from splitbrain import Node
-from splitbrain.harness.systems.adapter_client import Client, Errors
-from splitbrain.harness.systems.serving import on_external_node
+from splitbrain.harness.definition.drivers.adapter_client import Client, Errors
+from splitbrain.harness.definition.drivers.serving import on_external_node
 
 NODE = Node("n1", "127.0.0.1", "", {"n1": "127.0.0.1"})
 

@@ -16,7 +16,7 @@ import pymysql
 import pytest
 import redis
 
-from splitbrain.harness.config import addresses
+from splitbrain.harness.definition.config import addresses
 from splitbrain.harness.systems.adapters.etcd_gateway import Gateway, all_keys, json_base64
 from splitbrain.harness.systems.adapters.postgresql import DEBIAN_BIN_DIRECTORIES
 from tests.support.external import members

@@ -11,11 +11,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers.formats.nesting import DEPTH_MAX
-from splitbrain.harness import config, plan
 from splitbrain.harness.commands import init
+from splitbrain.harness.definition import config, plan
+from splitbrain.harness.definition.plan import documents
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.nightly import settings as nightly
-from splitbrain.harness.plan import documents
+from splitbrain.harness.search.nightly import settings as nightly
 
 KILL = '{"id":"a","start_ms":200,"stop_ms":600,\n"fault":{"fault":"kill","aim":"named","nodes":["n1"]}}'
 SHARED_FILE = settings(max_examples=80, suppress_health_check=[*HealthCheck])

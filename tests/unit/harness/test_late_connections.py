@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
-from splitbrain.harness.sim.net.pipe import Pipe
+from splitbrain.harness.sim.pipe import Pipe
 from splitbrain.nemesis.target import LinkRule, Ruleset
 
 HEAL_S, SEGMENTS = 1.0, [b"%d" % number for number in range(8)]

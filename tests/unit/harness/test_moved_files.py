@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain import Config
-from splitbrain.harness.config.paths import located
+from splitbrain.harness.definition.config.paths import located
 
 
 @pytest.mark.parametrize(("mode", "is_found"), [(0o755, True), (0o1777, False)])

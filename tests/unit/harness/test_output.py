@@ -12,10 +12,10 @@ import splitbrain
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.terminal import EscapingStream
-from splitbrain.harness.nightly import reports
-from splitbrain.harness.nightly.findings import Finding
-from splitbrain.harness.verdict import stats
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.run.checks import stats
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.search.nightly import reports
+from splitbrain.harness.search.nightly.findings import Finding
 
 HOSTILE = "\x1b[2J\x9b\x07\r\u202e[/]`<b>\nvalid: forged"
 FORGED = re.compile(r"^\s*valid: forged", re.MULTILINE)

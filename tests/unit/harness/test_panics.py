@@ -5,16 +5,16 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.real.log_patterns import MATCHES_MAX, LogPatterns
 from splitbrain.harness.clusters.real.node import Incarnation, RealNode
-from splitbrain.harness.nightly.settings import NO_SUITES
-from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord
-from splitbrain.harness.subjects.base import result_of
-from splitbrain.harness.systems.contract import PANICS
-from splitbrain.harness.verdict import report
-from splitbrain.harness.verdict.failures import failures_of
-from splitbrain.harness.verdict.logs import check_node_logs
-from splitbrain.harness.verdict.signature import normalize
+from splitbrain.harness.definition.drivers.contract import PANICS
+from splitbrain.harness.run.checks import report
+from splitbrain.harness.run.checks.failures import failures_of
+from splitbrain.harness.run.checks.logs import check_node_logs
+from splitbrain.harness.run.checks.signature import normalize
+from splitbrain.harness.search.nightly.settings import NO_SUITES
+from splitbrain.harness.search.reproduce.corpus import VERSION, FailureRecord
+from splitbrain.harness.search.subjects.base import result_of
+from splitbrain.harness.store.facts import RunRecord
+from splitbrain.harness.store.node_events import NodeEvent
 
 C = "db: src/log.c:LINE: FUNCTION: Assertion `0' failed.\n"
 #: Output, and the source in its signature.

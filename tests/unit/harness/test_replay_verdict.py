@@ -4,11 +4,11 @@ from unittest import mock
 
 import pytest
 
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.errors import JSON_VALID
-from splitbrain.harness.plan import draw
-from splitbrain.harness.reproduce import corpus, replay
-from splitbrain.harness.subjects.base import CRASH, Result
+from splitbrain.harness.search.reproduce import corpus, replay
+from splitbrain.harness.search.subjects.base import CRASH, Result
 
 SIGNATURE = "linearizable: stale read"
 TRIES = {

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.config.seeds import TimedRandom, skewed
+from splitbrain.harness.seeds import TimedRandom, skewed
 
 
 class PlainDice:

@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.run.episodes import Episodes
 from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.live.member_steps import MemberSteps
 from splitbrain.nemesis.live.membership import MembershipDriver
 from splitbrain.nemesis.plan.faults import Kill

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
 from splitbrain.nemesis.plan import schedule

@@ -8,10 +8,10 @@ import uuid
 
 import pytest
 
-from splitbrain.harness.campaign.site_coverage import IDLE_RUNS_MAX, SiteCoverage
-from splitbrain.harness.config import Config
-from splitbrain.harness.plan import draw
-from splitbrain.harness.subjects.variation import with_covered_sites
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan import draw
+from splitbrain.harness.search.subjects.variation import with_covered_sites
+from splitbrain.harness.search.sweep.site_coverage import IDLE_RUNS_MAX, SiteCoverage
 from splitbrain.nemesis.linux.tracer.demangling import demangled
 from splitbrain.nemesis.live.reactive import Reactor
 from splitbrain.nemesis.live.site_guide import SiteGuide

@@ -14,10 +14,11 @@ import pytest
 
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.cli import parser
-from splitbrain.harness.config import Config
-from splitbrain.harness.subjects.single_run import run as start
-from splitbrain.harness.systems import adapters, by_name
-from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.workloads import WORKLOADS
+from splitbrain.harness.search.subjects.single_run import run as start
+from splitbrain.harness.systems import adapters
 from splitbrain.raft.bugs.catalogue import BUGS
 from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin

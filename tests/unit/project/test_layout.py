@@ -27,10 +27,10 @@ def test_tests_are_no_package_and_shadow_none():
 #: The only files that may name a real clock or unseeded randomness.
 NONDETERMINISTIC = {
     "harness/sim/kernel/cpython.py",  # its self-test inspects a clock method without calling it
-    "harness/sim/patches/install.py",  # in its docstring
+    "harness/addons/asyncio/sim/patches/install.py",  # in its docstring
     # These replace the real functions.
-    "harness/sim/patches/random.py",
-    "harness/sim/patches/time.py",
+    "harness/addons/asyncio/sim/patches/random.py",
+    "harness/addons/asyncio/sim/patches/time.py",
     # These run only on real machines.
     "nemesis/linux/clock.py",
     "nemesis/linux/fuse/gate.py",
@@ -59,7 +59,9 @@ def is_nondeterministic(path):
 def test_simulated_code_uses_no_real_clock_and_no_unseeded_randomness():
     """Either would break replay. An exemption that is no longer needed fails the test too."""
     paths = (
-        path for package in ("harness/sim", "raft/core", "nemesis") for path in (ROOT / package).rglob("*.py")
+        path
+        for package in ("harness/sim", "harness/addons/asyncio/sim", "raft/core", "nemesis")
+        for path in (ROOT / package).rglob("*.py")
     )
     assert {
         path.relative_to(ROOT).as_posix() for path in paths if is_nondeterministic(path)
@@ -81,12 +83,13 @@ def test_no_import_cycle_in_the_harness():
 
 
 def test_no_import_by_name_hides_a_dependency_of_the_harness():
-    """Only a package may import its own modules by name, as that of the commands does."""
+    """Only a package may import its own modules by name, as that of the commands does, or an optional part."""
     by_name = re.compile(r"import_module\(\s*f?\"(splitbrain[\w.]*)")
     hidden = [
         (str(path.relative_to(ROOT)), name)
         for path in sorted((ROOT / "harness").rglob("*.py"))
         for name in by_name.findall(path.read_text())
         if not name.startswith(".".join(("splitbrain", *path.parent.relative_to(ROOT).parts, "")))
+        and name != "splitbrain.harness.addons."
     ]
     assert hidden == []

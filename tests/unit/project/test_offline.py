@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.nightly import settings
+from splitbrain.harness.search.nightly import settings
 from tests.support import offline
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.search.reproduce import corpus
 from tests import manual
 
 ROOT = Path(__file__).parents[3]

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.systems.raft.disks import DiskMonitor, lost_in_restart
-from splitbrain.harness.systems.raft.snapshots import with_snapshot_checks
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.raft.disks import DiskMonitor, lost_in_restart
+from splitbrain.harness.definition.drivers.raft.snapshots import with_snapshot_checks
 from splitbrain.raft.api import Put, Request
 from splitbrain.raft.core import (
     Core,

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.systems.raft.leadership import Leadership
-from splitbrain.harness.systems.raft.promises import Promises
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.raft.leadership import Leadership
+from splitbrain.harness.definition.drivers.raft.promises import Promises
 from splitbrain.raft.bugs.snapshots import ConflictingSuffixKept
 from splitbrain.raft.core import (
     AppendEntries,

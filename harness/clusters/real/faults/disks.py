@@ -29,8 +29,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.record.facts import DiskLoss
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.store.facts import DiskLoss
 from splitbrain.nemesis.draws import log_uniform
 from splitbrain.nemesis.linux import power
 from splitbrain.nemesis.target import (

@@ -26,9 +26,9 @@ import msgspec
 
 from splitbrain._origin import install_command
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
-from splitbrain.harness.config import availability
+from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.abilities import BEFORE_SYNC
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import disk

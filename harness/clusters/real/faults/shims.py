@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.real.faults import fuse_disks
-from splitbrain.harness.plan import Plan
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import clock, disk, power
 from splitbrain.nemesis.linux.shim import Writes

@@ -19,9 +19,9 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from splitbrain.harness.config import availability
+from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.drivers.base import Service
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.base import Service
 
 PORT = 8000
 CHECK_MS = 100

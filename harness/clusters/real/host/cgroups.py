@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.clusters.real.host import scopes
+from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.linux import owners
 
 ROOT = Path("/sys/fs/cgroup")

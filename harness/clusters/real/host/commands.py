@@ -8,7 +8,7 @@ import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 
-from splitbrain.harness.systems.node_commands import OUTPUT_BYTES_MAX, CommandResult
+from splitbrain.harness.definition.drivers.node_commands import OUTPUT_BYTES_MAX, CommandResult
 from splitbrain.nemesis.linux import children, tree
 
 

@@ -20,7 +20,7 @@ from typing import TypeVar
 import msgspec
 
 import splitbrain
-from splitbrain.harness.record.files import write_atomically
+from splitbrain.harness.store.files import write_atomically
 from splitbrain.nemesis.linux import backend
 
 T = TypeVar("T")

@@ -11,11 +11,11 @@ import pytest
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.judge.catalogue import run_checker
-from splitbrain.harness.config import Config
-from splitbrain.harness.record.legacy import same_values
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.store.legacy import same_values
 
 
 def check(*operations):

@@ -2,13 +2,13 @@
 
 import pytest
 
-from splitbrain.harness.clusters.virtual.environment import fingerprints
-from splitbrain.harness.config import availability
-from splitbrain.harness.config.availability import why_unavailable
-from splitbrain.harness.config.obstacles import other_cluster
+from splitbrain.harness.addons.virtual.environment import fingerprints
+from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.config.availability import why_unavailable
+from splitbrain.harness.definition.config.obstacles import other_cluster
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record.cluster_facts import Facts
-from splitbrain.harness.record.divergence import CPU_FEATURES, KERNEL, likely_source
+from splitbrain.harness.store.cluster_facts import Facts
+from splitbrain.harness.store.divergence import CPU_FEATURES, KERNEL, likely_source
 
 
 @pytest.mark.parametrize(

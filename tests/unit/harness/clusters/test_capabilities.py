@@ -33,16 +33,16 @@ def test_only_clusters_test_the_name_of_a_cluster():
     )
 
 
-def test_only_systems_test_the_class_of_a_driver():
-    assert lines_outside("systems", r"isinstance\(.*(Driver|Service)\b") == []
+def test_only_drivers_test_the_class_of_a_driver():
+    assert lines_outside("definition/drivers", r"isinstance\(.*(Driver|Service)\b") == []
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("kind", "others"),
     [
-        ("local", "clusters.(sim|docker|ssh|compose|maelstrom)|sim.world"),
-        ("sim", "clusters.(real.cluster|local|docker|ssh)"),
+        ("local", "clusters.(sim|docker)|addons.(ssh|compose|virtual|maelstrom.cluster|asyncio.sim)"),
+        ("sim", "clusters.(real.cluster|local|docker)|addons.(ssh|virtual|compose)"),
     ],
 )
 def test_a_run_loads_no_other_cluster_and_no_page(kind, others):

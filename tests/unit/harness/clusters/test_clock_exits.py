@@ -8,7 +8,7 @@ import pytest
 from splitbrain.harness.clusters.deployment import ServiceSpec
 from splitbrain.harness.clusters.real import supervisor
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.definition.drivers import by_name
 from splitbrain.nemesis.node_exits import unexcused
 
 MESSAGE = "F clock synchronization error: this node is more than 500ms away\n" + "goroutine\n" * 999

@@ -12,9 +12,9 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.restarts import AFTER_FAULT_S, Restarts
 from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.commands.init.entry_service import entry_service
+from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.harness.systems import by_name
 
 
 def test_each_replica_is_a_node_with_a_name_of_its_own():

@@ -9,7 +9,7 @@ from splitbrain.harness.clusters.deployment_secrets import (
     register_unresolved_secrets,
 )
 from splitbrain.harness.clusters.log_masking import masked_afterwards
-from splitbrain.harness.config.credentials import masking
+from splitbrain.harness.definition.config.credentials import masking
 
 
 @pytest.mark.parametrize(

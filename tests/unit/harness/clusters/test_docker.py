@@ -20,16 +20,16 @@ import pytest
 from docker.errors import APIError, ImageNotFound
 from docker.models.containers import Container
 
-from splitbrain.harness import config, plan
-from splitbrain.harness.clusters.compose import provider as compose
+from splitbrain.harness.addons.compose import provider as compose
 from splitbrain.harness.clusters.docker import addresses, images, leftovers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.host import balancer, bundle, measurement_cache
+from splitbrain.harness.definition import config, plan
+from splitbrain.harness.definition.drivers.raft.driver import RaftDriver
+from splitbrain.harness.definition.drivers.raft.service import RaftService
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems.raft.driver import RaftDriver
-from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
 
 

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.addons.ssh import provider as ssh
 from splitbrain.harness.clusters import leftovers, machine
 from splitbrain.harness.clusters.docker import leftovers as containers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real.host import scratch, watcher
-from splitbrain.harness.clusters.ssh import provider as ssh
 from splitbrain.harness.commands import doctor
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import owners

@@ -16,7 +16,7 @@ from unittest import mock
 import pytest
 from docker.errors import APIError
 
-from splitbrain.harness.clusters.compose import deployed, project
+from splitbrain.harness.addons.compose import deployed, project
 from splitbrain.harness.clusters.docker import engine, inside, local_files
 from splitbrain.harness.clusters.docker import node as docker_node
 from splitbrain.harness.clusters.real.faults.shims import KINDS, ShimFiles

@@ -10,7 +10,7 @@ import threading
 import pytest
 import urllib3.util.ssl_
 
-from splitbrain.harness.clusters.compose import provider as compose
+from splitbrain.harness.addons.compose import provider as compose
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError
 

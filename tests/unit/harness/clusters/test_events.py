@@ -8,10 +8,10 @@ from splitbrain.harness.clusters.real import events
 from splitbrain.harness.clusters.real.leaders import ClaimRecorder
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
-from splitbrain.harness.record.node_events import NodeEvent, encode
-from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.harness.systems.raft.service import RaftService
-from splitbrain.harness.verdict.election_safety import violations
+from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.definition.drivers.raft.service import RaftService
+from splitbrain.harness.run.checks.election_safety import violations
+from splitbrain.harness.store.node_events import NodeEvent, encode
 
 
 def line(mono_ns, event, **fields):

@@ -8,7 +8,7 @@ import pytest
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.record import files, node_logs
+from splitbrain.harness.store import files, node_logs
 
 
 def test_logs_are_merged_by_time_and_lines_before_the_failure_are_preferred(tmp_path):

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain.harness.addons.ssh.site import Site
 from splitbrain.harness.clusters.real.host.process import describe_exit
-from splitbrain.harness.clusters.ssh.site import Site
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the signal numbers are those of Linux")
 

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness.clusters.real.http import CONNECT_TIMEOUT_S, Connection, HttpTransport, fetch
-from splitbrain.harness.systems.base import Call
-from splitbrain.harness.systems.transport import Lost, NotSent
+from splitbrain.harness.definition.drivers.base import Call
+from splitbrain.harness.definition.drivers.transport import Lost, NotSent
 
 
 class Echo:

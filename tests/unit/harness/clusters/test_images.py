@@ -17,7 +17,7 @@ if sys.platform != "linux":
     pytest.skip("images need Linux", allow_module_level=True)
 
 
-from splitbrain.harness.clusters.virtual.images import cache, layer_store, tree
+from splitbrain.harness.addons.virtual.images import cache, layer_store, tree
 
 
 @pytest.fixture

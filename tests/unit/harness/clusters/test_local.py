@@ -7,13 +7,14 @@ import types
 
 import pytest
 
-from splitbrain.harness import clusters, config, plan
+from splitbrain.harness import clusters
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real.faults import shims
 from splitbrain.harness.clusters.real.host import measurement_cache
 from splitbrain.harness.clusters.real.monitor import Monitor
+from splitbrain.harness.definition import config, plan
+from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
 from splitbrain.nemesis.linux.netns import NetnsError
 from splitbrain.nemesis.linux.network import NetworkError

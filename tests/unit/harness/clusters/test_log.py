@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from splitbrain.harness.clusters.real.log_follower import LogFollower
-from splitbrain.harness.systems.base import LoggedEntry, LogPart
+from splitbrain.harness.definition.drivers.base import LoggedEntry, LogPart
 
 
 class Nodes:

@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.clusters import logged_exceptions
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
-from splitbrain.harness.nightly.settings import Settings
-from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord
-from splitbrain.harness.subjects.base import result_of
-from splitbrain.harness.systems.contract import PANICS
-from splitbrain.harness.verdict.logs import check_node_logs
+from splitbrain.harness.definition.drivers.contract import PANICS
+from splitbrain.harness.run.checks.logs import check_node_logs
+from splitbrain.harness.search.nightly.settings import Settings
+from splitbrain.harness.search.reproduce.corpus import VERSION, FailureRecord
+from splitbrain.harness.search.subjects.base import result_of
+from splitbrain.harness.search.sweep.tally import Tally
+from splitbrain.harness.store.facts import RunRecord
 
 LOGS = Path(__file__).with_name("runtime_logs")
 RUST = (LOGS / "rust.txt").read_text()

@@ -7,7 +7,7 @@ from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
-from splitbrain.harness.systems.raft.service import RaftService
+from splitbrain.harness.definition.drivers.raft.service import RaftService
 
 
 def kinds(events, *said):

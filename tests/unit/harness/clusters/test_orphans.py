@@ -13,8 +13,8 @@ from unittest import mock
 
 import pytest
 
+from splitbrain.harness.addons.ssh.site import Site
 from splitbrain.harness.clusters.local.machines import LocalMachines
-from splitbrain.harness.clusters.ssh.site import Site
 
 pytestmark = [pytest.mark.skipif(sys.platform != "linux", reason="needs /proc"), pytest.mark.integration]
 

@@ -10,10 +10,10 @@ import pytest
 from splitbrain.harness.clusters.local.machines import LocalMachines
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.raft.service import RaftService
+from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.errors import Interrupted
-from splitbrain.harness.plan import draw
-from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux.backend import PROBES, Abilities, choose
 
 

@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.run.checks.replicas import check_replicas
 from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.harness.verdict.replicas import check_replicas
+from splitbrain.harness.store.facts import RunRecord
 
 LOAD_S, TIMEOUT_S = 20, 60
 NODES = ("n1", "n2", "n3")

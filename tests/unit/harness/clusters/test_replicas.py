@@ -6,9 +6,9 @@ import pytest
 
 from splitbrain.harness.clusters.real import replicas as module
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch
-from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.record.replicas import POSITIONS_MAX, Replicas
-from splitbrain.harness.verdict.replicas import check_replicas
+from splitbrain.harness.run.checks.replicas import check_replicas
+from splitbrain.harness.store.facts import RunRecord
+from splitbrain.harness.store.replicas import POSITIONS_MAX, Replicas
 
 
 def judged(replicas):

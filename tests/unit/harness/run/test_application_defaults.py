@@ -3,11 +3,11 @@
 import pytest
 
 import splitbrain
-from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.definition.drivers.base import Outcome
+from splitbrain.harness.definition.drivers.contract import IS_SETTLED
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run.settling import SETTLE_S, Settling
 from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.harness.systems.base import Outcome
-from splitbrain.harness.systems.contract import IS_SETTLED
 from tests.support import payments
 from tests.support.planning import fitted
 

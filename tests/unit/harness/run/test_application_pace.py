@@ -2,10 +2,10 @@
 
 import itertools
 
-from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.run.checks.availability import SHARE_OUT_IN_ALL_MAX
 from splitbrain.harness.run.pace import ApplicationPace
 from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.harness.verdict.availability import SHARE_OUT_IN_ALL_MAX
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.timing import Timing

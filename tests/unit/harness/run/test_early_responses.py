@@ -4,14 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op
-from splitbrain.harness.campaign.loop import run_tasks, unique_label
-from splitbrain.harness.campaign.proof_budget import HARMLESS_MAX, ProofBudget
-from splitbrain.harness.config import Config
-from splitbrain.harness.record.quorums import Step
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.early_responses import FIRST_READS, judge
-from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.subjects.prepare import Prepared
-from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.search.subjects.base import Result, Task
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.sweep.loop import run_tasks, unique_label
+from splitbrain.harness.search.sweep.proof_budget import HARMLESS_MAX, ProofBudget
+from splitbrain.harness.store.quorums import Step
 
 ROUND_TRIP = "ab 10 20, ba 40 50"
 

@@ -9,20 +9,20 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers.linear.online import Online
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Observations
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.deadline import Deadline
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record.ending import BUDGET_CHECK, Reason
-from splitbrain.harness.record.facts import Recovery, RunRecord
-from splitbrain.harness.record.recorder import MemoryRecorder
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.deadline import Deadline
+from splitbrain.harness.definition.drivers.invariants import INVARIANTS, InvariantViolation
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run import deadline, runner
+from splitbrain.harness.run.checks.base import merged
+from splitbrain.harness.run.checks.judge import check_run
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
-from splitbrain.harness.verdict.checks import merged
-from splitbrain.harness.verdict.judge import check_run
+from splitbrain.harness.store.ending import BUDGET_CHECK, Reason
+from splitbrain.harness.store.facts import Recovery, RunRecord
+from splitbrain.harness.store.recorder import MemoryRecorder
 from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 

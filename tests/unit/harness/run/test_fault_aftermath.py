@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.run.checks.base import merged
 from splitbrain.harness.run.in_memory import run_in_memory
-from splitbrain.harness.verdict.checks import merged
 from splitbrain.nemesis.plan.faults import Kill, Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger

@@ -9,21 +9,21 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness import cli, clusters
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.real import preflight as suitable
 from splitbrain.harness.clusters.real.faults import interposition
 from splitbrain.harness.commands import run
-from splitbrain.harness.config import Config, Resolved
-from splitbrain.harness.config.flags import command_of
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config, Resolved
+from splitbrain.harness.definition.config.flags import command_of
+from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.plan.run_kinds import configure_seed
+from splitbrain.harness.definition.plan.sweep import Sweep
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.nightly import schedule, settings
-from splitbrain.harness.plan.run_kinds import configure_seed
-from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.run import calibration
-from splitbrain.harness.subjects import fitting
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared, prepare
-from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.search.nightly import schedule, settings
+from splitbrain.harness.search.subjects import fitting
+from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.search.subjects.prepare import Prepared, prepare
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.scope import Scope
 from splitbrain.nemesis.plan.timing import Timing

@@ -5,9 +5,9 @@ import itertools
 
 import pytest
 
-from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.run import pace
 from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 

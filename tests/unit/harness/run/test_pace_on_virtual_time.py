@@ -4,9 +4,9 @@ import itertools
 
 import pytest
 
-from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.run.pace import Pace
 from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 

@@ -8,18 +8,18 @@ import time
 import pytest
 
 from splitbrain.checkers.history import CheckerCall
-from splitbrain.harness import plan as plans
-from splitbrain.harness import workloads
-from splitbrain.harness.config import Config
-from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record.ending import Ending, Reason
-from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.run.checks.base import merged
+from splitbrain.harness.run.checks.election_safety import violations_so_far
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.prefix_checker import PrefixChecker, check_prefix, judges_prefixes
-from splitbrain.harness.systems import by_name
-from splitbrain.harness.verdict.checks import merged
-from splitbrain.harness.verdict.election_safety import violations_so_far
+from splitbrain.harness.store.ending import Ending, Reason
+from splitbrain.harness.store.node_events import NodeEvent
+from splitbrain.harness.store.recorder import Recorder
 
 SERVED = [name for name in workloads.WORKLOADS if workloads.contract_of(name) in by_name("raft").contracts]
 

@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 
 from splitbrain.checkers import Op
-from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run import write_probe
 
 

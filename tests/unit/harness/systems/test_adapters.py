@@ -11,13 +11,14 @@ from unittest import mock
 import pytest
 
 from splitbrain.harness.commands.measure import Cell, is_served, measure
-from splitbrain.harness.config import Config
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.drivers.contract import Aborted, Node, Refused
+from splitbrain.harness.definition.drivers.options import with_options
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems import adapters, by_name
+from splitbrain.harness.systems import adapters
 from splitbrain.harness.systems.adapters.bao_node import Unsealer
 from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
-from splitbrain.harness.systems.contract import Aborted, Node, Refused
-from splitbrain.harness.systems.options import with_options
 
 HIDDEN = """
 import splitbrain

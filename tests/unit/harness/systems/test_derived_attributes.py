@@ -2,9 +2,9 @@
 
 import pytest
 
+from splitbrain.harness.definition.drivers.contract import System
+from splitbrain.harness.definition.drivers.options import with_options
 from splitbrain.harness.systems import adapters
-from splitbrain.harness.systems.contract import System
-from splitbrain.harness.systems.options import with_options
 
 
 @pytest.mark.parametrize("name", adapters.names())

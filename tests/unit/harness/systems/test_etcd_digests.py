@@ -2,9 +2,9 @@
 
 import pytest
 
+from splitbrain.harness.definition.drivers.contract import Node
 from splitbrain.harness.systems.adapters import etcd
 from splitbrain.harness.systems.adapters.http import BadStatus
-from splitbrain.harness.systems.contract import Node
 
 NODE = Node("n1", "127.0.0.1", "", {"n1": "127.0.0.1"})
 

@@ -6,9 +6,9 @@ import threading
 
 import pytest
 
+from splitbrain.harness.definition.drivers.contract import Aborted, Node, client_state
 from splitbrain.harness.systems.adapters.etcd import Etcd
 from splitbrain.harness.systems.adapters.etcd_gateway import json_base64
-from splitbrain.harness.systems.contract import Aborted, Node, client_state
 
 HEADER = {"revision": "3"}
 

@@ -29,12 +29,12 @@ from splitbrain.adapters import (
     SqlSystem,
     SqlTable,
 )
-from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.drivers.adapter_driver import ExternalDriver
+from splitbrain.harness.definition.drivers.capabilities import capability
+from splitbrain.harness.definition.drivers.tuning import tuned
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems.adapter_driver import ExternalDriver
 from splitbrain.harness.systems.adapters import db_api
-from splitbrain.harness.systems.capabilities import capability
-from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.linux import programs
 from splitbrain.nemesis.linux.programs import GO_MARK, bypasses_libc
 

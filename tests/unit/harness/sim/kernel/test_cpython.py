@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.addons.asyncio.sim.patches.install import importing
+from splitbrain.harness.addons.asyncio.sim.world import World
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.sim.kernel import cpython
-from splitbrain.harness.sim.patches.install import importing
-from splitbrain.harness.sim.world import World
 
 REAL_REFERENTS = gc.get_referents
 

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from splitbrain.harness.addons.asyncio.scenario import run
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.scenario import run
 
 
 async def echo(_host):

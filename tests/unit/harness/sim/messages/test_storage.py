@@ -2,11 +2,11 @@
 
 import pytest
 
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.config import Config
-from splitbrain.harness.systems import by_name
-from splitbrain.harness.systems.raft.simulated import SimStorage
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers import by_name
+from splitbrain.harness.definition.drivers.raft.simulated import SimStorage
 from splitbrain.nemesis.target import DiskRule
 from splitbrain.raft.core import SaveHardState
 

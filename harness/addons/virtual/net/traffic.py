@@ -1,0 +1,75 @@
+"""The journal of what the hosts of a virtual cluster send, in the format of `harness.addons.maelstrom.journal`.
+
+A server may encode a secret in ways that masking cannot recognize, so the journal has no contents: only the port, the
+size and a short checksum of each segment. That is enough to see who talked when, and where two runs diverge.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+from operator import itemgetter
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.store.files import MESSAGES
+from splitbrain.harness.store.quorums import Step
+
+ROWS_MAX = 1_000_000
+CHECKSUM_MASK = 0xFFFF  # too short to confirm a guess of the contents
+
+
+class Traffic:
+    """The first `ROWS_MAX` segments and datagrams between hosts, in the order of their arrival.
+
+    Attributes:
+        delivered_us: for each sender and receiver, when data last arrived.
+        deliveries: for each sender and receiver, how often data has arrived.
+    """
+
+    def __init__(self, loop: SimLoop) -> None:
+        self._loop = loop
+        self.delivered_us: dict[tuple[str, str], int] = {}
+        self.deliveries: Counter[tuple[str, str]] = Counter()
+        self._rows: list[tuple[int, int, str, str, str, int, int, bool]] = []
+        self._syncs: list[tuple[int, int, str]] = []
+
+    def add(self, sent_us: int, src: str, dst: str, kind: str, data: bytes, *, is_lost: bool = False) -> None:
+        """Record that data has just arrived, or that it was lost. `kind` is a label such as "tcp 2379"."""
+        if src != dst and data and not is_lost:
+            self.delivered_us[src, dst] = self._loop.now_us
+            self.deliveries[src, dst] += 1
+        if src != dst and len(self._rows) < ROWS_MAX:
+            checksum = zlib.crc32(data) & CHECKSUM_MASK
+            self._rows.append((sent_us, self._loop.now_us, src, dst, kind, len(data), checksum, is_lost))
+
+    def add_sync(self, host: str, began_us: int) -> None:
+        """Record that a sync has just finished. It is not saved."""
+        if max(len(self._rows), len(self._syncs)) < ROWS_MAX:
+            self._syncs.append((began_us, self._loop.now_us, host))
+
+    def steps(self, opened_us: int) -> list[Step]:
+        """Return the data that has arrived and the syncs, with times relative to the start of the run."""
+        steps = [
+            Step(sent_us - opened_us, ended_us - opened_us, src, dst)
+            for sent_us, ended_us, src, dst, _, size, _, is_lost in self._rows
+            if size and not is_lost
+        ]
+        steps += (
+            Step(began_us - opened_us, ended_us - opened_us, host, host)
+            for began_us, ended_us, host in self._syncs
+        )
+        return sorted(steps, key=itemgetter(1))
+
+    def save(self, run_dir: Path, opened_us: int) -> None:
+        """Write the journal into the run directory, with times relative to `opened_us`, the start of the run."""
+        encode = msgspec.json.Encoder().encode
+        with (run_dir / MESSAGES).open("wb") as file:
+            for sent_us, ended_us, src, dst, kind, size, checksum, is_lost in self._rows:
+                content = {"size": f"{size} B", "checksum": f"#{checksum:04x}"} if size else {}
+                body = encode({"type": kind} | content).decode()
+                file.write(
+                    encode((sent_us - opened_us, ended_us - opened_us, src, dst, kind, body, is_lost)) + b"\n"
+                )

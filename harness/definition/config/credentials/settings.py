@@ -1,0 +1,89 @@
+"""Conceal and look up the secrets of a whole configuration.
+
+To *conceal* a secret is to replace it with a *reference* such as `env:NAME`, and to *look up* a reference is to find
+its value; see `references`. Secrets can occur in system and workload options, a scenario's argument, and the command
+line of a Maelstrom node, which is stored in the setting `system` after the prefix `MAELSTROM`.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness.definition.config.credentials.detection import is_secret
+from splitbrain.harness.definition.config.credentials.references import conceal, is_reference, look_up
+from splitbrain.harness.definition.config.own_code import MAELSTROM
+
+if TYPE_CHECKING:
+    from splitbrain.harness.definition.config import Config
+
+_TABLES = ("system_options", "workload_options")  # the fields of `Config` that are dicts of options
+
+
+def concealed(config: Config) -> Config:
+    """Return the configuration as it may be stored or printed, with a reference in place of each literal secret."""
+    return _map_settings(config, conceal)
+
+
+def concealed_system(system: str) -> str:
+    """Return the name of a system with references in place of the secrets in a Maelstrom node's command line."""
+    return _map_system(system, conceal)
+
+
+def require_variables(config: Config) -> None:
+    """Raise `ConfigError` for a reference that has no value on this machine."""
+    _map_settings(config, look_up)
+
+
+def with_secrets_of(config: Config, source: Config) -> Config:
+    """Return the configuration with its secrets taken from `source`.
+
+    The references in a stored configuration may point to values that only the machine that stored it has.
+    """
+    tables = {table: getattr(config, table) | _secrets_in(getattr(source, table)) for table in _TABLES}
+    scenario = config.scenario
+    if scenario is not None and source.scenario is not None:
+        scenario = replace(scenario, arg=source.scenario.arg)
+    return replace(config, scenario=scenario, **tables)
+
+
+def map_arguments(command: Sequence[str], change: Callable[[str, str], str]) -> list[str]:
+    """Change each argument of a command line. `change` gets the name of its flag, or else `argN`, and its value.
+
+    >>> map_arguments(["node", "x", "--user=app", "--token", "t"], "<{}:{}>".format)
+    ['node', '<arg1:x>', '--user=<user:app>', '--token', '<token:t>']
+    """
+    words = list(command[:1])
+    for number, word in enumerate(command[1:], 1):
+        flag, equals_sign, value = word.partition("=")
+        previous_word = command[number - 1]
+        if word.startswith("-"):
+            words.append(f"{flag}={change(flag.lstrip('-'), value)}" if equals_sign else word)
+        else:
+            has_flag = previous_word.startswith("-") and "=" not in previous_word
+            words.append(change(previous_word.lstrip("-") if has_flag else f"arg{number}", word))
+    return words
+
+
+def _map_settings(config: Config, change: Callable[[str, Any], Any]) -> Config:
+    tables = {
+        table: {name: change(name, value) for name, value in getattr(config, table).items()}
+        for table in _TABLES
+    }
+    scenario = config.scenario and replace(config.scenario, arg=change("arg", config.scenario.arg))
+    return replace(config, system=_map_system(config.system, change), scenario=scenario, **tables)
+
+
+def _map_system(system: str, change: Callable[[str, str], str]) -> str:
+    if not system.startswith(MAELSTROM):
+        return system
+    command = shlex.split(system.removeprefix(MAELSTROM))
+    changed = map_arguments(command, change)
+    return system if changed == command else MAELSTROM + shlex.join(changed)
+
+
+def _secrets_in(options: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in options.items() if is_reference(value) or is_secret(name, value)}

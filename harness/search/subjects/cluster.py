@@ -1,0 +1,410 @@
+"""A workload on a cluster, as a `Subject`.
+
+How a seed is run depends on `Config.repeatability`. A simulated run ("exact") is made in memory, and only a failure is
+stored, by running its plan again. Any other run is stored as it goes, and removed if it is valid. Real programs on
+virtual time ("checked") should be deterministic, and a failure is run a second time to verify that.
+
+`present` writes the HTML report of a stored run. Ctrl-C during a run does not raise an exception: the run stops early
+and is marked as `interrupted`.
+"""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from splitbrain.checkers import read_history
+from splitbrain.harness import clusters
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.definition.config.deadline import Deadline
+from splitbrain.harness.definition.config.obstacles import (
+    TOO_FEW_SEEDS,
+    omit,
+)
+from splitbrain.harness.definition.config.requirements import fault_kinds
+from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.requests import WORKLOAD_SETTINGS
+from splitbrain.harness.definition.plan.run_kinds import kinds_of_seeds
+from splitbrain.harness.definition.plan.run_table import ROWS
+from splitbrain.harness.errors import (
+    JSON_VALID,
+    DisagreementError,
+    InternalError,
+    SetupError,
+    Valid,
+)
+from splitbrain.harness.process.interrupts import UNINTERRUPTED
+from splitbrain.harness.report.artifacts import present
+from splitbrain.harness.run.checks import exercise
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.failures import failures_of
+from splitbrain.harness.run.checks.signature import Signature
+from splitbrain.harness.run.execute import Execution, execute, online_check
+from splitbrain.harness.run.in_memory import run_in_memory
+from splitbrain.harness.run.progress import Prefixed, Progress, QuietProgress
+from splitbrain.harness.search.subjects import proofs
+from splitbrain.harness.search.subjects.base import (
+    Reduction,
+    Rerun,
+    Result,
+    StoredRun,
+    Task,
+    effects_of,
+    result_of,
+    with_digest,
+)
+from splitbrain.harness.search.subjects.circumstances import with_circumstances
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.subjects.settings import rerun_command
+from splitbrain.harness.search.subjects.stored_failures import note_stored
+from splitbrain.harness.search.subjects.variation import NARROWING_SETTINGS
+from splitbrain.harness.store import files, node_events, store
+from splitbrain.harness.store.check_kinds import CALIBRATION
+from splitbrain.harness.store.divergence import events_of, events_sha256
+from splitbrain.harness.store.ending import BUDGET_CHECK
+from splitbrain.harness.store.quorums import Suspicion
+
+
+class ClusterSubject:
+    """A system, a workload and faults, on any kind of cluster; satisfies `Subject`.
+
+    Args:
+        generator: chooses the clients' operations during a stored run, in place of the plan's operations.
+
+    Attributes:
+        original_sha256: in a replay, the digest of the original events; "" if that is not known.
+    """
+
+    def __init__(self, generator: object = None) -> None:
+        self.original_sha256: str | None = None
+        self._generator = generator
+
+    def validate(self, plan: Plan) -> None:
+        """Reject a plan that this cluster or machine cannot perform."""
+        online_check(plan)  # raises if the plan asks for an online check that is impossible
+        clusters.check(plan)
+
+    def run(self, task: Task) -> Result:
+        """Run and check one seed; if `Task.keep` is set, store a failure."""
+        plan = task.draw()
+        is_in_memory = plan.config.repeatability == "exact" and plan.config.scenario is None
+        return _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, task)
+
+    def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
+        """Run and check a plan, and fill its run directory."""
+        execution = self.check_exactness(plan, self._record(plan, run_dir, progress), progress)
+        try:
+            execution = present(execution)
+        except KeyboardInterrupt:
+            if not summarize(execution).is_failure:
+                raise
+            # The failure is stored, so report it even without its page.
+            return dataclasses.replace(execution, results=replace(execution.results, interrupted=True))
+        return execution
+
+    def timeline(self, plan: Plan, signature: str = "") -> str:
+        """Run a deterministic plan that fails, and describe what happens."""
+        from splitbrain.harness.search.subjects import shrinking  # noqa: PLC0415 - only for a failure
+
+        return shrinking.timeline(plan, Signature.parse(signature) if signature else None)
+
+    def shrink(
+        self, plan: Plan, seconds: float | None, stored: StoredRun | None = None, signature: str = ""
+    ) -> Reduction | None:
+        """Shrink a plan in the simulator, or a stored run of any cluster."""
+        from splitbrain.harness.search.subjects import shrinking  # noqa: PLC0415 - only for a failure
+
+        return shrinking.shrink(plan, seconds, stored, Signature.parse(signature) if signature else None)
+
+    def rerun(self, plan: Plan) -> Rerun:
+        """Run a plan, and store nothing."""
+        if plan.config.repeatability == "exact" and plan.config.scenario is None:
+            run = run_in_memory(plan)
+            if run.record.interrupted:
+                raise KeyboardInterrupt
+            return Rerun.of(run.checks(), run.recorder.ops, run.record)
+        from splitbrain.harness.run.rerun import rerun  # noqa: PLC0415 - only for a failure
+
+        with rerun(plan, run=self._record) as attempt:
+            return Rerun(attempt.execution.results.failures or (), events_of(attempt.execution.run_dir))
+
+    def check_exactness(self, plan: Plan, execution: Execution, progress: Progress) -> Execution:
+        """Run a failure on virtual time again, and store whether it repeated.
+
+        Any other run is returned as it is, and so is one with a generator, which cannot run twice.
+        """
+        # Maelstrom nodes fall back on real time if this machine cannot trace them.
+        is_real_time = execution.results.facts.clock == "real"
+        if plan.config.repeatability != "checked" or is_real_time or self._generator is not None:
+            return execution
+        if execution.results.interrupted or not summarize(execution).is_failure:
+            return execution
+        from splitbrain.harness.search.subjects import exactness  # noqa: PLC0415 - only for a failure
+
+        def run_again(again: Plan, run_dir: Path, _quiet: Progress) -> Execution:
+            model = again.config.crash_model
+            if isinstance(progress, Prefixed):
+                is_same = model == plan.config.crash_model
+                purpose = "to check that it replays exactly" if is_same else f"with the crash model {model}"
+                progress.prefix = f"the run has failed; running it again, {purpose}: "
+            # The stored plan may list operations that the test chose, so only its model is taken.
+            if plan.config.scenario is not None:
+                again = replace(plan, config=replace(plan.config, crash_model=model))
+            # The copy keeps the second run from overwriting what a subclass remembers of the first.
+            return copy.copy(self)._record(again, run_dir, progress)  # noqa: SLF001
+
+        if self.original_sha256 is None:
+            return exactness.check(execution, run_again)
+        # A replay is exact only if it equals its original, however well it repeats itself.
+        is_equal = events_sha256(execution.run_dir) == self.original_sha256
+        return exactness.check(execution, equals_original=True) if is_equal else execution
+
+    def _record(
+        self, plan: Plan, run_dir: Path, progress: Progress, deadline: Deadline | None = None
+    ) -> Execution:
+        return execute(plan, run_dir, progress, live=self._generator, deadline=deadline)
+
+    def _run_stored(self, plan: Plan, task: Task) -> Result:
+        """Run a plan in a run directory, which stays only if it shows something. A proof may follow."""
+        self.validate(plan)
+        started_s = time.monotonic()
+        with UNINTERRUPTED:
+            run_dir = store.create(Path(plan.config.store), plan)
+            execution = self._record(plan, run_dir, QuietProgress(), task.deadline)
+            result = _result_of_task(execution, task)
+            proof_plans = _proofs_of(execution, task) if task.may_pass(result) else {}
+            is_unexplained = result.valid == "unknown" and not result.is_unreached
+            if task.keep and (result.is_failure or is_unexplained):
+                self._keep(plan, execution, task, result)
+            else:
+                store.discard(run_dir)
+                result = replace(result, run_dir=None)
+        if not proof_plans:
+            return result
+        # A proof takes about as long as its run, and would show nothing if a deadline cut it short.
+        deadline, run_s = task.deadline, time.monotonic() - started_s
+        if deadline and not deadline.is_required and 2 * run_s > deadline.seconds:
+            cut = result.cut or "before the second run that its suspect responses call for"
+            return replace(result, cut=cut, is_unreached=result.is_unreached or bool(task.basic_check))
+        return self._with_proofs(result, proof_plans, task)
+
+    def _keep(self, plan: Plan, execution: Execution, task: Task, result: Result) -> None:
+        """Complete the directory of a run that is not valid."""
+        execution = execution.explained(task.choices())
+        # The signal that interrupts a run may also end a node, which is no crash.
+        if result.valid == "invalid" or not execution.results.interrupted:
+            note_stored(task, result)
+        if not task.knows_bugs_of(result):
+            execution = self.check_exactness(plan, execution, QuietProgress())
+        present(execution)
+
+    def _with_proofs(self, result: Result, plans: Mapping[Suspicion, Plan], task: Task) -> Result:
+        """Run the first proof, and the next as long as they show only accepted bugs.
+
+        Return the result that shows most, with the figures of the original run. Only its directory stays.
+        """
+        assert result.exercise is not None, "a run with suspects has clients"
+        started_s = time.monotonic()
+        kept = result
+        harmless: dict[str, int] = {}
+        for kind, plan in plans.items():
+            proof = self._run_stored(plan, replace(task, plan=plan, deadline=None, may_prove=False))
+            shows_new_bug = proof.is_failure and not task.may_accept_bugs_of(proof)
+            shows_first_bug = proof.is_failure and not kept.is_failure
+            dropped = proof
+            if shows_new_bug or shows_first_bug:
+                kept, dropped = proof, kept
+            if dropped.run_dir:
+                store.discard(Path(dropped.run_dir))
+            if shows_new_bug:
+                break
+            harmless[kind.value] = 1
+            if not proof.is_failure:
+                break
+        proofs_s = round(time.monotonic() - started_s, 3)
+        figures = replace(result.exercise, proofs_s=proofs_s, harmless_proofs=harmless)
+        return replace(kept, exercise=figures, cut=result.cut)
+
+
+def _result_of_task(execution: Execution, task: Task) -> Result:
+    """Return the result of a stored run, with all that a campaign needs to count and to group it."""
+    result = _with_kinds(_with_command(summarize_in_full(execution), execution.plan, task), task)
+    if task.deadline and BUDGET_CHECK in execution.results.checks:
+        result = replace(result, cut=_when_cut(execution.plan), is_unreached=_is_unreached(result, task))
+    if task.basic_check == NO_FAULTS_CHECK:
+        result = replace(result, latency_ms=execution.results.latency_ms)
+    return result
+
+
+def summarize_in_full(execution: Execution) -> Result:
+    """Like `summarize`, but also read from a failure's files its circumstances, and the digest of its events."""
+    result = summarize(execution)
+    if not result.is_failure or execution.plan.config.is_scenario:
+        return result
+    ops = read_history(execution.run_dir / files.HISTORY).lines
+    events = node_events.read(execution.run_dir / files.EVENTS)
+    result = with_circumstances(result, execution.checks, execution.results.failures or (), ops, events)
+    if execution.plan.config.repeatability == "statistical":
+        return result
+    return replace(
+        result,
+        events_sha256=events_sha256(execution.run_dir),
+        environment=execution.results.facts.environment,
+    )
+
+
+def measurement_as_task(execution: Execution, suite: str = "") -> tuple[Task, Result]:
+    """Return a measurement in which a node exited, as a campaign counts it: like a basic check."""
+    plan = execution.plan
+    task = Task(Prepared(plan.config), plan.seed, plan=plan, suite=suite, basic_check=CALIBRATION)
+    # Its plan has the same faults under a regular load, so a replay has another history.
+    return task, replace(_result_of_task(execution, task), events_sha256="").labelled(task)
+
+
+def _proofs_of(execution: Execution, task: Task) -> dict[Suspicion, Plan]:
+    """Plan a proof for each kind of suspicion in a run, as far as the sweep may inject its faults."""
+    is_search = task.plan is None and (task.prepared.kind or task.prepared.variation == "search")
+    suspects = execution.results.facts.quorums.suspects
+    # No seed repeats a proof, so one that is not stored would be of no use.
+    if not (suspects and task.may_prove and task.keep and is_search):
+        return {}
+    kinds = proofs.possible_kinds(task.prepared.sweep()).difference(task.harmless_suspicions)
+    plans: dict[Suspicion, Plan] = {}
+    while chosen := proofs.choose(execution.plan, execution.run_dir, suspects, kinds.difference(plans)):
+        kind, plan = chosen
+        plans[kind] = plan
+    return plans
+
+
+def summarize(execution: Execution) -> Result:
+    """Reduce a stored run to its result."""
+    results = execution.results
+    return replace(
+        _result_of(execution.plan, execution.checks),
+        run_dir=str(execution.run_dir),
+        ops=results.ops,
+        answered=results.ok,
+        faults=results.faults,
+        sim_seconds=results.sim_seconds,
+        properties=results.facts.sometimes,
+        server_version=results.facts.server_version,
+        programs={} if results.valid is True else results.facts.programs,
+    )
+
+
+def _result_of(plan: Plan, checks: Sequence[Check]) -> Result:
+    result = result_of(plan.seed, checks, plan.config.system)
+    return replace(
+        result, effects=effects_of(fault_kinds(plan.config), checks), exercise=exercise.of_checks(checks)
+    )
+
+
+def _with_command(result: Result, plan: Plan, task: Task) -> Result:
+    """Add the command that repeats a seed which is not valid. No seed repeats a given plan, or a deadline."""
+    if result.valid == "valid" or task.plan is not None or plan.load_end_ms is not None:
+        return result
+    return replace(result, command=rerun_command(plan.config, plan.seed))
+
+
+def _when_cut(plan: Plan) -> str:
+    """Say where the deadline has ended the run with this stored plan."""
+    if plan.load_end_ms is None:
+        return "before the end of its final reads"
+    return f"after {plan.load_end_ms / 1000:.1f} of {plan.config.time_limit_s:g} s"
+
+
+def _is_unreached(result: Result, task: Task) -> bool:
+    """Whether the deadline came too early for a verdict, for the given length, or for a basic check's situation."""
+    if task.has_given_length or result.checks.get(BUDGET_CHECK) == "unknown":
+        return True
+    if task.basic_check and result.exercise and task.may_pass(result):
+        return not all(map(result.exercise.situations.get, ROWS[task.basic_check].situations))
+    return False
+
+
+def _with_kinds(result: Result, task: Task) -> Result:
+    """Add the kind of run that a seed of a search was, and the kinds that it leaves out."""
+    if result.exercise is None or task.plan is not None or task.basic_check:
+        return result
+    sweep, seeds, skipped = task.prepared.sweep(), {}, {}
+    if task.prepared.variation == "search":
+        kinds = kinds_of_seeds(sweep)
+        seeds = {kind.name: 1 for kind in kinds if kind.has(task.seed)}
+        skipped = {kind.name: kind.why_skipped or TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds}
+        narrowing = sweep.why_chosen(*NARROWING_SETTINGS)
+    elif task.prepared.variation == "swarm":
+        narrowing = omit("--swarm is given", "--swarm")
+    else:
+        narrowing = omit("all seeds have the same settings", "--as-stated")
+    changes: dict[str, Any] = {
+        "kinds": seeds,
+        "skipped": skipped,
+        "narrowing": narrowing if result.exercise.profile else None,
+    }
+    if task.prepared.variation != "search" or not WORKLOAD_SETTINGS.isdisjoint(task.prepared.explicit):
+        changes["sweep_workloads"] = ()  # no seed draws another workload
+    # Unlike `replace` in some versions of msgspec, the constructor derives the released fields.
+    return replace(result, exercise=exercise.Exercise(**asdict(result.exercise) | changes))
+
+
+def _run_simulated(plan: Plan, task: Task) -> Result:
+    """Run a plan in memory; a failure is run again to store it."""
+
+    def prepare(cluster: Cluster) -> None:
+        if not task.monitors_invariants:
+            cluster.watch_nothing()
+
+    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s, online=online_check(plan))
+    checks, ops, record = run.checks(), run.recorder.ops, run.record
+    result = with_digest(_result_of(plan, checks), ops)
+    if (disputed := next((check for check in checks if check.is_disagreement), None)) is not None:
+        # Two checkers contradict each other, which is our own bug. Storing the run normally raises this error too, and
+        # names the run directory; the `raise` below is for when the run could not be stored.
+        _, problems = _store_failure(plan, task, result.valid)
+        raise DisagreementError("; ".join([disputed.details["cause"], *problems]))
+    recovered_ns = record.liveness.recovered_ns if record.liveness is not None else None
+    result = replace(
+        _with_command(result, plan, task),
+        ops=sum(op.type == "invoke" and isinstance(op.process, int) for op in ops),
+        answered=run.recorder.count("ok"),
+        faults=sum(fault.started_ns is not None for fault in record.faults),
+        sim_seconds=record.end_ns / 1e9,
+        recovered_ms=None if recovered_ns is None else round(recovered_ns / 1e6, 3),
+    )
+    if result.is_failure:
+        result = with_circumstances(result, checks, failures_of(checks, ops, record), ops, record.events)
+    if not (result.is_failure and task.keep):
+        return result
+    with UNINTERRUPTED:
+        run_dir, problems = _store_failure(plan, task, result.valid)
+        return note_stored(task, replace(result, evidence=(*result.evidence, *problems), run_dir=run_dir))
+
+
+def _store_failure(plan: Plan, task: Task, verdict: Valid) -> tuple[str | None, tuple[str, ...]]:
+    """Run a failing plan again to store it. Return its run directory, if any, and the problems in storing it."""
+    with UNINTERRUPTED:
+        run_dir = None
+        try:
+            run_dir = store.create(Path(plan.config.store), plan)
+            execution = execute(plan, run_dir, QuietProgress()).explained(task.choices())
+        except SetupError as error:
+            if run_dir is not None:
+                store.discard(run_dir)
+            return None, (f"the run is not stored: {error}",)
+        if execution.results.interrupted:
+            store.discard(run_dir)
+            return None, ("the run is not stored: it was interrupted",)
+        if execution.results.valid != JSON_VALID[verdict]:
+            raise InternalError(f"run {run_dir}: it was {verdict}, but not when it was run again")
+        try:
+            present(execution)
+        except SetupError as error:
+            return str(run_dir), (f"the HTML report was not written: {error}",)
+        return str(run_dir), ()

@@ -1,0 +1,37 @@
+"""Lets workers tell their parent how far their runs are, through one small file for each task."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from splitbrain.harness.run.progress import positions_to
+from splitbrain.harness.search.subjects import run_task
+from splitbrain.harness.search.subjects.base import Result, Task
+
+
+def run(directory: Path, task: Task) -> Result:
+    """Run a task in a worker, and keep its position in the directory."""
+    file = _file_of(directory, task.suite)
+
+    def write(position: str) -> None:
+        with contextlib.suppress(OSError):  # it is only for a display
+            file.write_text(position, encoding="utf-8")
+
+    try:
+        with positions_to(write):
+            return run_task(task)
+    finally:
+        with contextlib.suppress(OSError):
+            file.unlink()
+
+
+def read(directory: Path, label: str) -> str:
+    """Return the position of the task with this `Task.suite`; "" if it has none."""
+    with contextlib.suppress(OSError):
+        return _file_of(directory, label).read_text(encoding="utf-8")
+    return ""
+
+
+def _file_of(directory: Path, label: str) -> Path:
+    return directory / label.rpartition("#")[2]  # see `unique_label`

@@ -1,4 +1,0 @@
-"""Full-stack simulation: hosts that run unmodified asyncio programs."""
-
-from splitbrain.harness.sim.world.world import TEST as TEST
-from splitbrain.harness.sim.world.world import World as World

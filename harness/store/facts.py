@@ -1,0 +1,379 @@
+"""`RunRecord` and its parts: what the harness observed during a run, apart from the history.
+
+The runner fills the record, and the checks in `harness.run.checks` read it. A reactive fault is injected whenever a
+trigger fires, such as an election, and not at a planned time. A site is a point in a node's execution at which a
+failpoint can inject a fault (`nemesis.sites`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from splitbrain.harness.definition.config.system_profiles import SystemProfile
+from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.store.cluster_facts import Facts
+from splitbrain.harness.store.ending import STOP_CHECK, Ending, Reason
+from splitbrain.nemesis.discards import Discard
+from splitbrain.nemesis.live.proof import NOTHING, Evidence
+from splitbrain.nemesis.node_exits import NodeExit, unexcused
+from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of, reactive_id
+from splitbrain.nemesis.sites import SiteFaults
+
+if TYPE_CHECKING:  # a scenario loads none of these
+    from splitbrain.harness.definition.drivers.base import CommittedRequests
+    from splitbrain.harness.definition.plan.liveness import LivenessRecord
+    from splitbrain.harness.definition.plan.operations import PlannedOp
+    from splitbrain.harness.store.node_events import NodeEvent
+    from splitbrain.harness.store.replicas import Replicas
+    from splitbrain.nemesis.plan.impacts import Impact
+
+REMOVES_REMEDY = "declare `removes=True` or `removes=False` on that fault"
+BARE_MAJORITY = "bare-majority"  # the kind of the partitions that probe the recovery
+#: The prefix of an entry of `DiskLoss.unseen` that names a mapped file on a virtual cluster.
+MAPPED_FILE = "mmap on "
+
+
+@dataclass(slots=True)
+class FaultRecord:
+    """The outcome of one fault. Times count from the start of the run, and are None for what did not happen.
+
+    Attributes:
+        event: the planned fault; for one injection of a reactive fault, with the times of that injection.
+        description: the short label of the fault in the history.
+        text: a sentence that describes the fault; empty unless it was injected.
+        started_ns, stopped_ns: when it was active.
+        evidence: what probes observed of its effect.
+        caused: how many cluster events of each kind, such as elections, occurred during the fault and shortly after.
+        set_off: for a reactive fault, how often it was triggered.
+        is_late: it was skipped, because its planned interval had passed before the nemesis got to it.
+        requested_ms: when its injection and its heal were requested.
+        leader: the last known leader at the time of the injection.
+        hit_leader: it separated the leader from a running majority, so a failover should follow.
+        killed: the nodes that it killed.
+        pinned: for an injection at a site or at a deadline, a planned event that would repeat only this injection.
+        reached: the nodes that it targeted, or whose traffic it affected.
+        cut_off: the nodes that it separated from a running majority.
+        impact: what it changed, once it was injected.
+    """
+
+    event: FaultEvent
+    description: str = ""
+    started_ns: int | None = None
+    stopped_ns: int | None = None
+    evidence: Evidence = NOTHING
+    caused: dict[str, int] = field(default_factory=dict)
+    set_off: int = 0
+    is_late: bool = False
+    requested_ms: tuple[int, int] | None = None
+    leader: str | None = None
+    hit_leader: bool = False
+    killed: tuple[str, ...] = ()
+    text: str = ""
+    pinned: FaultEvent | None = None
+    reached: frozenset[str] = frozenset()
+    cut_off: tuple[str, ...] = ()
+    impact: Impact | None = field(default=None, repr=False)
+
+    @property
+    def kind(self) -> str:
+        """The kind of the fault, as `--fault` names it."""
+        return kind_of(self.event)
+
+    @property
+    def is_unaimed(self) -> bool:
+        """Whether it is a reactive fault that was injected at its deadline, because its event had not come."""
+        return self.pinned is not None and self.pinned.when is None
+
+
+def triggered_ids(faults: Sequence[FaultRecord]) -> set[str]:
+    """Return the ids of the reactive faults that were injected at least once."""
+    return {reactive_id(fault.event.id) for fault in faults if fault.started_ns is not None}
+
+
+class LogMatch(NamedTuple):
+    """A line of a node's output that matches one of the system's log patterns.
+
+    Attributes:
+        message: the line from the start of the match; if it ends with a colon, also the next line.
+        lines: the line and those after it, from the same incarnation.
+        is_excused: the node's disk was failing or damaged, so it was right to stop.
+        offset: of the line in the file.
+        preceding: the lines before it, from the same incarnation.
+        source: its file and function (`harness.store.backtraces.source_of_panic`).
+        why_partial: why the logs may have other matches than those that were found.
+    """
+
+    node: str
+    line_number: int
+    message: str
+    lines: tuple[str, ...]
+    is_excused: bool
+    offset: int = 0
+    preceding: tuple[str, ...] = ()
+    source: str = ""
+    why_partial: str = ""
+
+
+class FollowerWait(NamedTuple):
+    """How long writes wait for a silent follower (`harness.run.silent_follower`), and whether reads wait too."""
+
+    seconds: float = 0.0
+    blocks_reads: bool = False
+
+
+class LateMajority(NamedTuple):
+    """A bare majority that accepted a write only `late_s` after its last attempt should have ended with `error`.
+
+    Attributes:
+        members: first those that had served in another majority by then, or lead.
+        unproven: the members that had not served in another one.
+        waited_s: the whole length of that attempt.
+    """
+
+    members: tuple[str, ...]
+    unproven: frozenset[str]
+    late_s: float
+    error: str
+    waited_s: float
+
+
+@dataclass(slots=True)
+class Recovery:
+    """The state of real nodes after all faults were healed.
+
+    Attributes:
+        timeout_s: the time that they had to become ready, and again to accept a write.
+        unready: a description of each node that runs but did not respond.
+        damaged: the nodes whose synced data a fault has destroyed.
+        write_error: the last error, if no write succeeded.
+        read_error: a description of the first final operation that never succeeded.
+        is_healed: whether every injection and heal has worked.
+        stacks: if the nodes did not recover, lines on where their threads are.
+        served_in_majority: the nodes that were part of a bare majority that accepted a write.
+        stuck_majority: a bare majority that accepted none; `write_error` has its last error.
+        slow_majorities: the bare majorities that accepted one only at the second attempt.
+        late_majorities: those that needed even longer. They count as served until `blame_late_majority` is called.
+        last_claims: the nodes that claimed to lead when bare majorities were due.
+        awaited_until_ns: when the wait for the nodes, or for a write, was over; None if neither was needed.
+        removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
+        maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
+        voters: the leader's voters, if a fault may have changed them and the adapter lists them.
+        not_removed: the nodes that are still among them, although their removal was accepted.
+        not_added: the nodes that left at our request, or were wiped, and could not be added back, with their errors.
+        operator_error: the error of the adapter's last `recover_from_total_outage`, if that failed.
+    """
+
+    timeout_s: float
+    unready: dict[str, str]
+    damaged: tuple[str, ...] = ()
+    write_error: str | None = None
+    is_healed: bool = True
+    read_error: str | None = None
+    has_restart_policies: bool = False
+    stacks: Sequence[str] = ()
+    served_in_majority: set[str] = field(default_factory=set)
+    stuck_majority: tuple[str, ...] = ()
+    slow_majorities: list[tuple[str, ...]] = field(default_factory=list)
+    removed: dict[str, str] = field(default_factory=dict)
+    maybe_removed: dict[str, str] = field(default_factory=dict)
+    voters: tuple[str, ...] = ()
+    not_removed: tuple[str, ...] = ()
+    not_added: dict[str, str] = field(default_factory=dict)
+    operator_error: str = ""
+    late_majorities: list[LateMajority] = field(default_factory=list)
+    awaited_until_ns: int | None = None
+    last_claims: tuple[str, ...] = ()
+
+    def blame_late_majority(self, is_excused: Callable[[LateMajority], bool]) -> None:
+        """Count the first late majority without an excuse as stuck."""
+        for late in self.late_majorities:
+            if not is_excused(late) and not self.stuck_majority:
+                self.stuck_majority, self.write_error = late.members, late.error
+                self.served_in_majority -= late.unproven
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether a member with intact data, the reads or the writes did not recover."""
+        return bool(self.unready_members or self.read_error or self.write_error)
+
+    @property
+    def unready_members(self) -> dict[str, str]:
+        """`unready`, without the nodes that may refuse to start because they were damaged or removed."""
+        return {node: why for node, why in self.unready.items() if node not in (*self.damaged, *self.removed)}
+
+    def has_intact_majority(self, nodes: Sequence[str]) -> bool:
+        """Whether most nodes have kept their synced data. If not, the others may be right to wait too."""
+        return 2 * len(self.damaged) < len(nodes)
+
+
+@dataclass(frozen=True, slots=True)
+class DiskLoss:
+    """The changes that the disk of a real node has discarded at one time.
+
+    Attributes:
+        cause: `power loss`, or `restart` after a failed sync.
+        unseen: the calls of the node that the disk backend could not follow.
+    """
+
+    node: str
+    at_ns: int
+    cause: str
+    discards: tuple[Discard, ...]
+    unseen: tuple[str, ...] = ()
+
+
+class SilentNode(NamedTuple):
+    """A node that never answered a client.
+
+    Attributes:
+        has_peer_traffic: since the cluster was ready; None if it cannot see that.
+        is_replica: it should hold data; it is no witness, and no service of another kind.
+        has_client_role: clients are meant to connect to it.
+    """
+
+    error: str
+    has_peer_traffic: bool | None
+    is_replica: bool = True
+    has_client_role: bool = True
+
+    @property
+    def is_dead_replica(self) -> bool:
+        return self.is_replica and self.has_peer_traffic is False
+
+
+@dataclass(slots=True)
+class RunRecord:
+    """Everything that the harness observed during a run, apart from the history.
+
+    Attributes:
+        faults: one record for each planned fault, in order of their start, then one for each triggered injection.
+        problems: a message for each thing that the harness failed to do.
+        problem_code: the code of the first of these problems (`checkers.verdict.unknown`).
+        node_errors: the commonest exceptions in the nodes' output, with their counts.
+        exits: the nodes that ended although the nemesis did not kill them.
+        skipped: the number of planned operations that had not started by the time limit.
+        performed: the operations that a generator chose during the run, in the form of planned operations.
+        is_test_driven: the user's async test made the operations.
+        ending: why the run ended early; None if it performed its whole plan.
+        deadline_ms: for `Plan.load_end_ms`, also if a weightier ending followed.
+        end_ns: the time at which the run ended.
+        violations: the invariants of the system that its nodes broke; None if invariants could not be monitored.
+        violated_ns: when the first invariant was broken.
+        stored_facts: counts and settings that the cluster reports about itself, stored in `results.json`.
+        liveness: the outcome of the liveness phase (`harness.definition.plan.liveness`); None if the run had none.
+        requests: the invocation's index, the client and the sequence number of each request to the replicated log.
+        log: the system's committed log, for `--with-log`; or a message that says why it is missing.
+        nodes: the names of the nodes.
+        leader_changes: how often another node became the leader; None if no leader was ever seen.
+        events: what the nodes did, from all sources.
+        replicas: the comparison of the nodes' data; None if the system reports no digests of its data.
+        waited_ms: how long a recording waited for the cluster, which postponed its time limit.
+        positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
+        recovery: None in the simulator, and for a run that ended early.
+        log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
+        sites: each site that a node passed, with the number of faults injected there; empty without failpoints.
+        site_faults, has_rewritten_files: see `nemesis.live.site_guide.SiteGuide`.
+        name_words: see `nemesis.live.site_names.SiteNames.words`.
+        profile: the profile of real servers.
+        follows_elections: see `Plan`.
+        clients_cpu_share: the CPU time of an adapter's clients in the load, per second; 0 if it is not known.
+        machine_load: on real time, the load average for each core at the end of the run; else 0.
+        assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
+        refusals: by the index of a completion, the error of each node that had refused its operation.
+        answered_polls_s: when each real node answered the regular poll of its status.
+        settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
+        final_index: the length of the history when the final reads began; None without them, or `marks_final_reads`.
+        lost_ns: since when the connection to some host was lost; None if none was.
+        follower_wait: 0 s unless the verdict has depended on it.
+    """
+
+    faults: list[FaultRecord] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    exits: list[NodeExit] = field(default_factory=list)
+    skipped: int = 0
+    performed: list[PlannedOp] = field(default_factory=list)
+    is_test_driven: bool = False
+    ending: Ending | None = None
+    deadline_ms: int | None = None
+    end_ns: int = 0
+    violations: Sequence[InvariantViolation] | None = None
+    violated_ns: int | None = None
+    stored_facts: dict[str, Any] = field(default_factory=dict)
+    liveness: LivenessRecord | None = None
+    requests: list[tuple[int, str, int]] = field(default_factory=list)
+    log: CommittedRequests | str = "the run was interrupted"
+    events: Sequence[NodeEvent] = ()
+    replicas: Replicas | None = None
+    nodes: tuple[str, ...] = ()
+    leader_changes: int | None = None
+    log_matches: Sequence[LogMatch] | str | None = None
+    recovery: Recovery | None = None
+    waited_ms: int = 0
+    sites: dict[str, int] = field(default_factory=dict)
+    positions: dict[int, int] = field(default_factory=dict)
+    disk_losses: Sequence[DiskLoss] = ()
+    assumed_settle_s: float = 0.0
+    clients_cpu_share: float = 0.0
+    machine_load: float = 0.0
+    settled_index: int | None = None
+    site_faults: SiteFaults = field(default_factory=dict)
+    has_rewritten_files: bool = False
+    profile: SystemProfile | None = None
+    log_times: dict[str, list[tuple[int, float]]] | None = None  # on real nodes; see `node_logs`
+    follows_elections: bool = False
+    problem_code: str = "harness-error"
+    node_errors: str = ""
+    name_words: dict[str, list[str]] = field(default_factory=dict)
+    silent_nodes: dict[str, SilentNode] = field(default_factory=dict)
+    refusals: dict[int, dict[str, str]] = field(default_factory=dict)
+    answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
+    lost_ns: int | None = None
+    final_index: int | None = None
+    follower_wait: FollowerWait = field(default_factory=FollowerWait)
+
+    def add_problems(self, *messages: str, code: str) -> None:
+        """Record problems that keep the run from being valid."""
+        if messages and not self.problems:
+            self.problem_code = code
+        self.problems += messages
+
+    def ended_by(self, reason: Reason) -> bool:
+        return self.ending is not None and self.ending.reason is reason
+
+    @property
+    def interrupted(self) -> bool:
+        return self.ended_by(Reason.INTERRUPT)
+
+    @property
+    def early_stop(self) -> Ending | None:
+        """The ending, if a poll has found that the run cannot pass."""
+        return self.ending if self.ending and self.ending.rule.check == STOP_CHECK else None
+
+    @property
+    def facts(self) -> Facts:
+        """The typed view of `stored_facts`."""
+        return Facts.of(self.stored_facts)
+
+    @property
+    def crashes(self) -> list[str]:
+        """The messages of the node exits that no injected fault explains."""
+        return unexcused(self.exits)
+
+    def starts_s(self, node: str) -> list[float]:
+        """Return when each incarnation of a node began."""
+        return [event.at_s for event in self.events if (event.node, event.event) == (node, "started")]
+
+    def fatal_kill_ns(self, node: str, end_ns: int) -> int | None:
+        """Return when a fault killed a real node that was restarted before `end_ns`, but never ready again."""
+        starts_s = [start_s for start_s in self.starts_s(node) if start_s <= end_ns / 1e9]
+        restarts_s = [start_s for start_s in starts_s if start_s > 0]
+        successes = self.facts.restarts_by_node.get(node, len(restarts_s))
+        if successes >= len(restarts_s):
+            return None
+        ready_from_s, restart_s = [0.0, *restarts_s][successes : successes + 2]
+        kills_ns = (
+            fault.started_ns for fault in self.faults if node in fault.killed and fault.started_ns is not None
+        )
+        return min((at_ns for at_ns in kills_ns if ready_from_s <= at_ns / 1e9 <= restart_s), default=None)

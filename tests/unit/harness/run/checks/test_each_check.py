@@ -1,0 +1,67 @@
+"""What a user sees of each check of a run. Golden files hold the pass, and of each other run the lines that differ."""
+
+import json
+import re
+
+import pytest
+
+from splitbrain.checkers.compiled import fast
+from splitbrain.harness.commands import layout
+from splitbrain.harness.report import page, summary
+from splitbrain.harness.search.subjects.shrinking import stored_timeline
+from tests.support.made_up_runs import CASES, sealed_run
+
+HEADINGS = re.compile(r'<h[12]>([^<]*)|<p class="lead">([^<]*)|<li>([^<]*)')
+
+
+def results_lines(run_dir):
+    """Return results.json with a line for each field, and for each check."""
+    results = json.loads((run_dir / "results.json").read_text())
+    checks = results.pop("checks")
+    del results["history_sha256"]
+    return [
+        *(f"{name}: {json.dumps(value)}" for name, value in results.items()),
+        f"checks: {', '.join(checks)}",
+        *(f"checks.{name}: {json.dumps(check)}" for name, check in checks.items()),
+    ]
+
+
+def outputs(case, folder):
+    """Return the lines of each output of a run, without paths and wall times."""
+    run = sealed_run(case, folder)
+    texts = {
+        "results.json": "\n".join(results_lines(run.run_dir)),
+        "report.txt": (run.run_dir / "report.txt").read_text(),
+        "terminal": "\n".join(
+            [*summary.evidence(run, is_verbose=False), *layout.aligned(summary.rows(run, is_verbose=False))]
+        ),
+        "story.txt": stored_timeline(run) if run.results.failures else "",
+        "report.html": "\n".join(map("".join, HEADINGS.findall(page.page_of(run.run_dir)))),
+    }
+    return {name: masked(text, run.run_dir).splitlines() for name, text in texts.items()}
+
+
+def masked(text, run_dir):
+    text = re.sub(rf"""[^\s"]*{run_dir.name}'?""", "RUN", text)
+    text = re.sub(r'[^\s"]*(made_up_runs\.py)', r"\1", text)
+    text = re.sub(r'(?m)^(.*"gaps": |  needs ).*\n', "", text)  # the gaps of a run have tests of their own
+    return re.sub(r"history sha256: \w+\n", "", text)
+
+
+@pytest.fixture(scope="module")
+def outputs_of_pass(tmp_path_factory):
+    return outputs(CASES["pass"], tmp_path_factory.mktemp("pass"))
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_the_outputs_of_a_run(name, golden, outputs_of_pass, tmp_path):
+    text = ""
+    for output, lines in outputs(CASES[name], tmp_path).items():
+        common = [] if name == "pass" else outputs_of_pass[output]
+        text += f"== {output}\n"
+        text += "".join(f"{line}\n" for line in lines if line and line not in common)
+    if (
+        '"boxes"' in text and not fast.installed()
+    ):  # interpreted code numbers a figure's positions differently
+        pytest.skip("the kernels are not compiled")
+    golden(f"tests/golden/checks/{name}.txt", text)
