@@ -48,7 +48,7 @@ SHORTER = {
 }
 #: The commands that end with exit code 1, and those that ask a question; all others must end with 0.
 INVALID = re.compile(
-    r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=E17|scan_last="
+    r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=\w+|scan_last="
 )
 AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"

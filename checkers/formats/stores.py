@@ -65,6 +65,12 @@ def history_of_run(folder: Place) -> tuple[Place, ...]:
     ]
     nonempty = [folder / name for name in candidates if _size(folder / name)]
     names |= {name.removesuffix(PACKED) for name in names}
+    if (
+        "history.edn" in candidates
+        and nonempty == [folder / "jepsen.log"]
+        and b":invoke" not in nonempty[0].read_bytes()
+    ):
+        return (folder / "history.edn",)  # it is empty, which the reader reports
     # It is a run if it has its history in several formats, or one of the other files of a run.
     if nonempty and (len(nonempty) > 1 or names & _RUN_FILES):
         return (nonempty[0],)

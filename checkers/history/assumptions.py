@@ -1,12 +1,11 @@
 """Guesses about how to interpret a history, as values.
 
-A history file in a foreign format does not always say what its fields mean, how its events are ordered, or which model
-applies. The code that reads the file or picks the model then guesses, and records the guess as an `Assumption`, with
-the other plausible readings as `Alternative`s. `checkers.judge` later checks the history under each alternative, to see
-whether the verdict depends on the guess.
+A history does not always say what its results and errors mean, or which model applies. The code that must choose
+records its guess as an `Assumption`, with the other plausible meanings as `Alternative`s. For a `Doubt`,
+`checkers.judge.doubts` checks the history under those, to see whether the verdict depends on the guess.
 
-Anything that the file or the user says explicitly is not an assumption. An alternative is proposed only if the file has
-evidence for it, such as decreasing times, so a clean file is checked only once.
+Anything that the file or the user says explicitly is not an assumption. An alternative is proposed only if the history
+has data that it would use, so a clean history is checked only once.
 
 A *mapping* is one value of the option ``--field``, which says what a field of the file means, such as ``key=k``.
 """
@@ -15,7 +14,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -46,6 +45,9 @@ NAMED_ASSUMPTIONS = {
     "lines": NamedAssumption("irrelevant-lines", "the lines of a log that cannot be parsed are irrelevant"),
     "reasons": NamedAssumption(
         "harmless-errors", "errors without a declared meaning say nothing about the data"
+    ),
+    "bare_mismatches": NamedAssumption(
+        "failures-are-mismatches", "a cas that fails without an error has found another value"
     ),
     "nulls": NamedAssumption(
         "harmless-nulls", "a null result that the model does not check hides no lost value"
@@ -95,14 +97,16 @@ class Alternative(msgspec.Struct, frozen=True):
     Attributes:
         fields: further values of ``--field``.
         order: the value of ``--order``, if it differs.
-        target: the name of a model, or a `CheckerCall`, if it differs.
+        target: a model or its name, or a `CheckerCall`, if it differs.
         meaning: when it is the right one, as a clause that starts with "if".
+        rewrite: a function that changes the history first, in a way that no option can.
     """
 
     fields: tuple[str, ...] = ()
     order: str = ""
     target: Any = None
     meaning: str = ""
+    rewrite: Callable[[Any], Any] | None = None
 
     @property
     def option(self) -> str:
@@ -114,9 +118,13 @@ class Alternative(msgspec.Struct, frozen=True):
         )
 
     def combined(self, other: Alternative) -> Alternative:
-        """Return the alternative that applies both."""
+        """Return the alternative that applies both. A rewrite goes with its target."""
         return Alternative(
-            (*self.fields, *other.fields), other.order or self.order, other.target or self.target
+            (*self.fields, *other.fields),
+            other.order or self.order,
+            other.target or self.target,
+            other.meaning,
+            other.rewrite if other.target else other.rewrite or self.rewrite,
         )
 
 
@@ -130,11 +138,8 @@ class Assumption(msgspec.Struct, frozen=True):
         alternatives: the other plausible readings. If there are none to test, a verdict in `overturns` is withheld.
         remedy: how the user can confirm the guess.
         chosen: the guess, as the rest of a sentence that starts with the subject.
-        needs_one: if true, the verdict stands when at least one alternative gives the same verdict. If false, it stands
-            when no alternative contradicts it.
         is_advice: if true, an alternative that contradicts the verdict only adds a note. This is for alternatives that
             check a different guarantee.
-        is_about_results: if true, it concerns what updates return, and cannot overturn a pass under a named model.
         field: if the guess is that a field of the file does not matter, its name.
     """
 
@@ -143,15 +148,23 @@ class Assumption(msgspec.Struct, frozen=True):
     alternatives: tuple[Alternative, ...] = ()
     remedy: str = ""
     chosen: str = UNUSED
-    needs_one: bool = False
     is_advice: bool = False
-    is_about_results: bool = False
     field: str = ""
 
     @property
     def mappings(self) -> tuple[str, ...]:
         """The values of ``--field`` among the alternatives."""
         return tuple(field for item in self.alternatives for field in item.fields)
+
+
+class Doubt(Assumption, frozen=True):
+    """An assumption under which a verdict stands only if one alternative gives the same verdict.
+
+    Attributes:
+        topic: identifies it in another check of the same events, where its subject may cite another example.
+    """
+
+    topic: str = ""
 
 
 def on_annotation(name: str) -> Assumption:
@@ -165,7 +178,7 @@ def by_fields(mappings: Iterable[str]) -> tuple[Alternative, ...]:
 
 
 def option_of(target: Any) -> str:
-    """Spell a model's name or a `CheckerCall` as an option of the command line.
+    """Spell a model, its name or a `CheckerCall` as an option of the command line.
 
     >>> from splitbrain.checkers.history import CheckerCall
     >>> option_of("kv"), option_of(CheckerCall("set-full", {"linearizable": False}))
@@ -173,6 +186,8 @@ def option_of(target: Any) -> str:
     """
     if isinstance(target, str):
         return f"--model {target}"
+    if hasattr(target, "step"):
+        return f"--model {target.name}"
     options = ",".join(
         f"{name}={str(value).lower() if isinstance(value, bool) else value}"
         for name, value in target.options.items()

@@ -31,12 +31,14 @@ class StatementFacts(NamedTuple):
         suspect_inserts: the inserts that meet a row, if transactions commit in the order of their ends. Like the
             former two, these need ``--assume unique-inserts``.
         uncertain_updates: the updates without a count of rows that may have found no row.
+        locked_rows: the commits on the rows that reads have locked, as events of registers.
     """
 
     surplus_inserts: Sequence[RowWrite] = ()
     unseparated_inserts: Sequence[RowWrite] = ()
     suspect_inserts: Sequence[RowWrite] = ()
     uncertain_updates: Sequence[RowWrite] = ()
+    locked_rows: Sequence[Op] = ()
 
 
 NO_FACTS = StatementFacts()

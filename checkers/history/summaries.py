@@ -7,7 +7,7 @@ from collections.abc import Collection, Hashable, Iterator
 from itertools import compress
 from typing import NamedTuple
 
-from splitbrain.checkers.compiled.arrays import count_of, first_of_each, take
+from splitbrain.checkers.compiled.arrays import count_of, first_of_each
 from splitbrain.checkers.compiled.events import ENCODED, LIST
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.calls import hashable
@@ -116,15 +116,3 @@ def _labelled(history: History) -> tuple[dict[int, Op], Iterator[Op]]:
     labels = lines.table.label.column()
     examples = {labels[at]: lines[at] for at in first_of_each(labels) if not labels[at] & ENCODED}
     return examples, (op for op in lines.encoded.values() if type(op.process) is int)
-
-
-def proves_unwritten(history: History, numbers: Collection[int]) -> bool:
-    """Whether the columns show that one of the numbers is in no argument. False if there are no columns."""
-    pairs = pairs_of(history, needs_indexes=False) if isinstance(history.lines, Events) else None
-    if pairs is None:
-        return False
-    table = pairs.table
-    arguments = take(table.value.column(), pairs.invocation.column())
-    elements = table.cells.column()
-    codes = map(table.number_code, numbers)
-    return any(count_of(arguments, code) == count_of(elements, code) == 0 for code in codes)

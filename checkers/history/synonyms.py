@@ -7,7 +7,9 @@ to converge (`Op.final`).
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
+from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -22,6 +24,8 @@ REFUSABLE = ACKNOWLEDGED | {"append", "acquire", "lock", "txn"}
 #: Operations that take an element out of a queue or stack, and those that remove a key or a given element.
 TAKES = frozenset({"dequeue", "deq", "poll", "take", "pop"})
 REMOVALS = frozenset({"delete", "del", "remove"})
+#: Operations that return a value, or null if there is none.
+LOOKUPS = READS | TAKES | {"peek"}
 BEGIN, COMMIT, ROLLBACK = CONTROLS = "begin", "commit", "rollback"
 #: The operations that may stand in a transaction or beside one, each with the name of its step.
 STATEMENTS: Mapping[str, str] = {
@@ -61,6 +65,19 @@ _SYNONYMS = {
 }
 #: The name that final reads get, for a checker that treats them as an operation of their own.
 FINAL_READ = "final-read"
+
+
+@lru_cache(1 << 10)
+def is_locking_read(f: str) -> bool:
+    """Whether the name of a statement says that it reads a row and locks it.
+
+    >>> [is_locking_read(f) for f in ("select_for_update", "SELECT FOR SHARE", "getForUpdate", "update")]
+    [True, True, True, False]
+    """
+    letters = re.sub("[^a-z]", "", f.lower())
+    lock = "for(?:nokey)?update|forshare|lockinsharemode|(?:with)?(?:upd)?lock(?:ed)?"
+    pattern = f"(?:select|read|get)(?:{lock})(?:nowait)?|forupdate|lock(?:ing|ed)(?:select|read|get)"
+    return re.fullmatch(pattern, letters) is not None
 
 
 def synonym_in(known: Collection[str], f: str) -> str | None:

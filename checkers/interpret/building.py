@@ -6,7 +6,7 @@ model, which gets them more nearly as they were recorded.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -20,8 +20,8 @@ from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.origin import Locator
 from splitbrain.checkers.interpret.clients import number_clients
-from splitbrain.checkers.interpret.fields import RESERVED, FieldMapping
-from splitbrain.checkers.interpret.fields.errors import assumptions_on_errors, with_stated_meanings
+from splitbrain.checkers.interpret.fields import FieldMapping
+from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
 from splitbrain.checkers.interpret.fields.extras import Interpretation, interpret
 from splitbrain.checkers.interpret.fields.only_values import assumptions_on_only_values, without_arguments
 from splitbrain.checkers.interpret.keyed_values import KEYED, PAIRS, by_key
@@ -72,7 +72,6 @@ def build(recorded: Reading, source: str, order: str, mapping: FieldMapping) -> 
         op.process != "" for op in recorded.lines[:_SAMPLE]
     )
 
-    history.assumptions += tuple(_assumptions_on_errors(recorded, history, mapping))
     if recorded.is_whole and mapping.terms is None:
         history.assumptions += tuple(assumptions_on_only_values(history, mapping))
     if reading.is_joined and reading.timed:
@@ -207,20 +206,6 @@ def _history_of(reading: Reading, source: str, mapping: FieldMapping) -> History
     history.ignored = mapping.ignored
     history.assumptions = reading.assumptions
     return history
-
-
-def _assumptions_on_errors(reading: Reading, history: History, mapping: FieldMapping) -> Iterator[Assumption]:
-    """Yield the guesses about errors, as far as the format leaves their meaning open."""
-    if reading.metadata.is_native and not reading.is_whole:
-        return
-    # Jepsen's formats define what a failed cas means.
-    is_jepsen = reading.bare_mismatch and not reading.is_whole
-    has_statuses = reading.has_statuses or any(item.role in {"outcome", "error"} for item in mapping.sources)
-    extra_names = {name.removeprefix(RESERVED) for name in reading.extras}
-    errors = assumptions_on_errors(
-        history, extra_names, has_statuses=has_statuses, has_mismatches=not is_jepsen
-    )
-    yield from (item for item in errors if item.overturns or not is_jepsen)
 
 
 def _states_order(reading: Reading) -> bool:

@@ -30,7 +30,6 @@ from splitbrain.checkers.history.summaries import distinct_values
 from splitbrain.checkers.interpret.building import build
 from splitbrain.checkers.interpret.conditional_writes import as_cas, may_have_conditions
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping, mapping_of, word
-from splitbrain.checkers.interpret.fields.errors import assumptions_on_sentinels, may_have_sentinels
 from splitbrain.checkers.interpret.fields.span_fields import NAMES
 from splitbrain.checkers.interpret.fields.unused_fields import Unread
 from splitbrain.checkers.interpret.fields.vocabulary import outcome_of
@@ -66,11 +65,8 @@ def parsed_history(reading: Reading, source: str, order: str, options: FieldMapp
         cells.members, statement_facts = grouping.members, grouping.facts
 
     # The reading is large, so keep it only if the judge may ask for it.
-    finders = tuple(_doubt_finders(built.final, history, order, mapping))
+    finders = tuple(_doubt_finders(built.final, order))
     has_alternatives = any(assumption.alternatives for assumption in history.assumptions)
-    has_alternatives |= (
-        assumptions_on_sentinels in finders
-    )  # it offers its alternative only after a violation
     may_be_rewritten = reading.may_have_statements(mapping)
     if terms is None:
         may_be_rewritten |= may_have_conditions(history.client_fs(), reading.extras, mapping)
@@ -116,14 +112,8 @@ def attach_parser(
     )
 
 
-def _doubt_finders(
-    reading: Reading, history: History, order: str, mapping: FieldMapping
-) -> Iterator[_DoubtFinder]:
+def _doubt_finders(reading: Reading, order: str) -> Iterator[_DoubtFinder]:
     """Yield the searches for `Origin.doubts_on_violation` that apply to this input."""
-    # splitbrain's and Jepsen's events always have null for an absent value.
-    defines_null = (reading.metadata.is_native or reading.bare_mismatch) and not reading.is_whole
-    if not defines_null and mapping.terms is None and may_have_sentinels(history):
-        yield assumptions_on_sentinels
     if reading.is_joined and reading.timed:
         yield skew_in_logs
     elif reading.is_whole and order == "auto":

@@ -36,7 +36,6 @@ class Statement(NamedTuple):
     Attributes:
         verb: its name in the log, such as ``insert``. The call has the usual name, ``write``.
         changed: whether it changed a row; None if the log does not say.
-        is_bare_number: whether `changed` is only inferred from a number that the statement returned.
         outcome: that of its transaction.
         start, end: the positions of the first and the last event of its transaction.
         invoked, answered: the positions of its own two events.
@@ -45,7 +44,6 @@ class Statement(NamedTuple):
     call: Call
     verb: str
     changed: bool | None
-    is_bare_number: bool
     outcome: OpType
     start: int
     end: int

@@ -9,16 +9,16 @@
     insert x=2, which changed 0      was there            a scan that lists x        --assume exact-counts
     insert x=2, which succeeded      was absent           a read of null             --assume unique-inserts
 
-A count of 0 needs a declaration, because the statement may have had a condition that the log omits, as in optimistic
+A count of 0 may have another cause: the statement may have had a condition that the log omits, as in optimistic
 locking. Besides, MySQL does not count a row that already has the new value. No condition explains a count of 1.
-But in some stores an update creates a missing row. So its count of 1 is checked only after a declaration on counts, or
-if another update has left a missing row alone.
+But in some stores an update creates a missing row, and an insert replaces one. Without the declaration, each of these
+becomes a `Doubt`, so that the judge tries it on a pass.
 
 The checkers take a row whose value is null for absent, and an update without a count for a write. So a row that may
 hold null is not required to be there, and one that such an update may have missed is not required to be absent.
 
 A `Call` is an invocation with its completion, and a *step* is a statement as the checkers of transactions take it.
-What cannot be checked becomes an `Assumption`, which ``--strict`` does not let pass.
+What the log has too little data to check becomes an `Assumption`, which ``--strict`` does not let pass.
 """
 
 from __future__ import annotations
@@ -30,9 +30,10 @@ from typing import Any
 
 from splitbrain.checkers.history import DELETE_RANGE, SCAN
 from splitbrain.checkers.history.assumptions import (
-    INVALID,
+    VALID,
     Alternative,
     Assumption,
+    Doubt,
     assume_field,
     assume_option,
 )
@@ -49,22 +50,10 @@ LATE_COMMIT = "commit-is-logged-late"
 #: The words of the declarations in `History.ignored`. If both of a pair are given, the first one holds.
 EXACT_COUNTS, HIDDEN_CONDITIONS = "exact_counts", "hidden_conditions"
 UNIQUE_INSERTS, REPLACING_INSERTS = "unique_inserts", "replacing_inserts"
-_DECLARE_UPDATES = (
-    f"give {assume_option(EXACT_COUNTS)} if an update creates no row; or else rename it, as in "
-    "--field f=op:update=upsert"
-)
 _IF_EXACT = "if 0 rows means that the row was absent, or for an insert that it was there"
 _IF_CONDITIONAL = (
     "if the log omits a condition, or a row that already has the value is not counted, as in MySQL"
 )
-
-
-class ZeroCounts(Assumption, frozen=True):
-    """The assumption that counts of 0 have hidden causes. The judge drops it if its alternative passes too."""
-
-
-class TrustedZeros(Assumption, frozen=True):
-    """The assumption that counts of 0 are exact. It is the strictest reading, so a pass does not depend on it."""
 
 
 def own_result(call: Call) -> Any:
@@ -74,11 +63,11 @@ def own_result(call: Call) -> Any:
     return call.result
 
 
-def deletes_return_counts(calls: Sequence[Call]) -> bool:
+def deletes_return_counts(calls: Sequence[Call], declared: Collection[str]) -> bool:
     """Whether the results of deletes say if they found their rows.
 
-    They do if they are 0 and 1, or false and true. A constant 0 or true may only acknowledge the delete. So may a
-    constant 1, if operations that do not count rows return it too.
+    They do if they are 0 and 1, or false and true. A constant true only acknowledges the delete. So may a constant
+    0, unless counts are declared exact, and a constant 1, if operations that do not count rows return it too.
     """
     of_deletes = set()
     of_others = set()
@@ -89,6 +78,8 @@ def deletes_return_counts(calls: Sequence[Call]) -> bool:
         elif kind == "w" or call.f in CONTROLS:
             of_others.add(hashable(own_result(call)))
     of_deletes.discard(None)
+    if of_deletes == {0}:
+        return EXACT_COUNTS in declared
     if of_deletes == {1}:
         return 1 not in of_others
     return of_deletes in ({0, 1}, {FALSE, TRUE})
@@ -126,9 +117,8 @@ class RowEvidence:
 
         #: For each remedy, the first thing that could not be checked without it.
         self._unchecked: dict[str, str] = {}
-        #: The statements whose count of 0 was left out, and the deletes whose count of 0 was taken as exact.
-        self._doubted_zeros: list[Statement] = []
-        self._trusted_zeros: list[Statement] = []
+        #: For each topic, the first doubt that a statement has raised.
+        self._doubts: dict[str, Doubt] = {}
 
     def without_unknowable_count(self, statement: Statement) -> Statement:
         """Return the statement, without its count if it is a delete whose row the checkers may not know."""
@@ -181,9 +171,7 @@ class RowEvidence:
         if not delete.changed:
             if not self._takes_zero_as_exact(delete):
                 return []
-            # Without the declaration, a contradiction is asked about; see `TrustedZeros`.
-            is_declared = EXACT_COUNTS in self._declared and delete.outcome == "ok"
-            if is_declared and not self._can_require_absence(delete):
+            if delete.outcome == "ok" and not self._can_require_absence(delete):
                 return []
         if STATEMENTS[delete.call.f] == "delete":  # the step says whether it found its key
             return [["delete", target, delete.changed]]
@@ -191,7 +179,7 @@ class RowEvidence:
             return [[SCAN, target, []]]
         # No step can say how many rows it found.
         if delete.outcome == "ok" and "results" not in self._declared:
-            self._leave_unchecked(delete, assume_option("results"))
+            self._doubt(delete, "ranges", f"declare it irrelevant with {assume_option('results')}")
         return [[DELETE_RANGE, target, None]]
 
     def is_unique_insert(self, statement: Statement) -> bool:
@@ -201,19 +189,18 @@ class RowEvidence:
         return statement.call.status == "ok" and statement.changed is not False
 
     def _takes_zero_as_exact(self, statement: Statement) -> bool:
-        """Whether a statement that changed no row shows if its row was there. A guess is noted for `assumptions`."""
+        """Whether a statement that changed no row shows if its row was there. If undeclared, that is a doubt."""
         if EXACT_COUNTS in self._declared or statement.outcome != "ok":
             return True
         if HIDDEN_CONDITIONS in self._declared:
             return False
-        # A delete that states that it found nothing is believed, so a contradiction is a question, and never a pass.
-        if STATEMENTS.get(statement.call.f) == "delete" and not statement.is_bare_number:
-            self._trusted_zeros.append(statement)
-            return True
         may_exist = self._changes.has_initial_row(statement.call.key) or statement.key in self._changes.writes
         is_range = STATEMENTS.get(statement.call.f) == DELETE_RANGE
         if may_exist or is_range or statement.verb == INSERT:  # else nothing can contradict it
-            self._doubted_zeros.append(statement)
+            remedy = f"{assume_option(HIDDEN_CONDITIONS)} ({_IF_CONDITIONAL})"
+            self._doubt(
+                statement, "zeros", remedy, Alternative((assume_field(EXACT_COUNTS),), meaning=_IF_EXACT)
+            )
         return False
 
     def _read_of_absent_row(self, statement: Statement) -> list[list[Any]]:
@@ -231,7 +218,8 @@ class RowEvidence:
         if not self._can_require_row(statement):
             return []
         if statement.verb == UPDATE and not self._updates_need_rows:
-            self._leave_unchecked(statement, _DECLARE_UPDATES)
+            exact = Alternative((assume_field(EXACT_COUNTS),), meaning="if an update creates no row")
+            self._doubt(statement, "updates", "rename it if it may, as in --field f=op:update=upsert", exact)
             return []
 
         if not changes.has_ordered_keys or key == "":
@@ -243,46 +231,25 @@ class RowEvidence:
         subject = f"the count of rows of the {statement.verb} at index {statement.call.invoke.index}"
         self._unchecked.setdefault(remedy, subject)
 
-    def assumptions(self) -> Iterator[Assumption]:
+    def _doubt(self, statement: Statement, topic: str, remedy: str, *stricter: Alternative) -> None:
+        count = "rows" if statement.changed else "0 rows"
+        subject = f"the count of {count} of the {statement.verb} at index {statement.call.invoke.index}"
+        self._doubts.setdefault(
+            topic, Doubt(subject, VALID, stricter, remedy, "was not checked", topic=topic)
+        )
+
+    def assumptions(self, *, has_transactions: bool) -> Iterator[Assumption]:
         """Yield what was left unchecked. Call this after `implied_steps`."""
         for remedy, subject in self._unchecked.items():
             yield Assumption(subject, remedy=remedy)
-        yield from self._assumptions_on_zeros()
-        if "results" not in self._declared:
+        yield from self._doubts.values()
+        # Without transactions, a model checks the history, and itself names the results that it leaves out.
+        if has_transactions and "results" not in self._declared:
             yield from self._assumptions_on_results()
         if "arguments" not in self._declared:
             yield from self._assumptions_on_controls()
-        if UNIQUE_INSERTS not in self._declared and REPLACING_INSERTS not in self._declared:
-            yield from self._assumptions_on_inserts()
-
-    def _assumptions_on_zeros(self) -> Iterator[Assumption]:
-        if self._doubted_zeros:
-            exact = Alternative((assume_field(EXACT_COUNTS),), meaning=_IF_EXACT)
-            yield ZeroCounts(
-                _changed_no_row(self._doubted_zeros),
-                alternatives=(exact,),
-                remedy=f"{assume_option(HIDDEN_CONDITIONS)} ({_IF_CONDITIONAL})",
-            )
-        if self._trusted_zeros:
-            yield TrustedZeros(
-                _changed_no_row(self._trusted_zeros),
-                INVALID,
-                (Alternative((assume_field(HIDDEN_CONDITIONS),), meaning="if the log omits a condition"),),
-                remedy=f"{assume_option(EXACT_COUNTS)} if the deletes have no condition",
-                chosen="was taken to mean an absent row",
-            )
-
-    def _assumptions_on_inserts(self) -> Iterator[Assumption]:
-        if not self._duplicates:
-            return
-        insert = self._duplicates[0].insert
-        key = show(insert.key, 40)
-        subject = f"the insert at index {insert.call.invoke.index}, whose key {key} already had a row,"
-        remedy = (
-            f"{assume_option(UNIQUE_INSERTS)} if an insert must fail there, or {assume_option(REPLACING_INSERTS)} "
-            "if it may replace the row"
-        )
-        yield Assumption(subject, remedy=remedy, chosen="was taken for an upsert")
+        if self._duplicates and {UNIQUE_INSERTS, REPLACING_INSERTS}.isdisjoint(self._declared):
+            yield _doubt_on_insert(self._duplicates[0].insert)
 
     def _assumptions_on_results(self) -> Iterator[Assumption]:
         """Yield an assumption for each kind of update or control that returns something which no step holds."""
@@ -295,10 +262,12 @@ class RowEvidence:
             result = own_result(call)
             if result is None or statement.changed is not None or statement.outcome == "fail":
                 continue
-            if kind == "delete":  # its step holds false; but true may mean that it found its row
-                is_understood = result is False or (result is not True and is_acknowledgment(result))
-            else:  # a commit may answer with "COMMIT"
-                is_understood = is_acknowledgment(result) or str(result).lower() == statement.verb
+            # The step of a delete holds false, and a commit may answer with "COMMIT".
+            is_understood = (
+                is_acknowledgment(result)
+                or (kind == "delete" and result is False)
+                or str(result).lower() == statement.verb
+            )
             if not is_understood:
                 results[statement.verb].setdefault(hashable(result), call)
 
@@ -308,7 +277,13 @@ class RowEvidence:
             example = list(examples.values())[-1]
             shown = show(hashable(example.result), 30)
             subject = f"the result of each {verb} (such as {shown} at index {example.complete.index})"
-            yield Assumption(subject, remedy=assume_option("results"), is_about_results=True)
+            remedy = f"declare it irrelevant with {assume_option('results')}"
+            stricter = []
+            if STATEMENTS.get(example.f) == "delete" and examples.keys() == {0}:
+                stricter.append(Alternative((assume_field(EXACT_COUNTS),), meaning=_IF_EXACT))
+            yield Doubt(
+                subject, VALID, tuple(stricter), remedy, "was not checked", topic=f"results of {verb}"
+            )
 
     def _assumptions_on_controls(self) -> Iterator[Assumption]:
         """Yield an assumption for each kind of control that has a key or a value, such as an isolation level."""
@@ -346,10 +321,12 @@ class RowEvidence:
         return []
 
 
-def _changed_no_row(statements: Sequence[Statement]) -> str:
-    """Name the counts of 0 of these statements, as the subject of an assumption."""
-    first = statements[0]
-    subject = f"the count of 0 rows of the {first.verb} at index {first.call.invoke.index}"
-    if len(statements) > 1:
-        return f"{subject} (and of {len(statements) - 1} more)"
-    return subject
+def _doubt_on_insert(insert: Statement) -> Doubt:
+    return Doubt(
+        f"the insert at index {insert.call.invoke.index} of the key {show(insert.key, 40)} that already had a row",
+        VALID,
+        (Alternative((assume_field(UNIQUE_INSERTS),), meaning="if an insert must fail there"),),
+        f"{assume_option(REPLACING_INSERTS)} if it may replace the row",
+        "was taken for an upsert",
+        topic=UNIQUE_INSERTS,
+    )

@@ -22,7 +22,14 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import DELETE_RANGE, SCAN, Op
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, ROLLBACK, STATEMENTS
+from splitbrain.checkers.history.synonyms import (
+    BEGIN,
+    COMMIT,
+    CONTROLS,
+    ROLLBACK,
+    STATEMENTS,
+    is_locking_read,
+)
 from splitbrain.checkers.interpret.fields import RESERVED, FieldMapping
 from splitbrain.checkers.interpret.fields.field_table import Columns
 from splitbrain.checkers.interpret.fields.vocabulary import (
@@ -64,7 +71,7 @@ class Tag(NamedTuple):
 def usual_name(f: str) -> str:
     """Return the usual name for an operation: ``read`` for ``SELECT``, and ``rollback`` for ``abort``."""
     name = field_of(f)  # in a normal spelling, such as lower case
-    return _USUAL_NAMES.get(name, name)
+    return "read" if is_locking_read(name) else _USUAL_NAMES.get(name, name)
 
 
 def id_field(names: Collection[str], mapping: FieldMapping) -> str:
@@ -94,7 +101,9 @@ def _are_statements(fs: Collection[str], mapping: FieldMapping) -> bool:
     names = set(map(field_of, fs))
     if not set(map(usual_name, names)) <= STATEMENTS.keys():
         return False
-    if not names.isdisjoint(("select", UPDATE)):  # no model knows these names
+    if not names.isdisjoint(("select", UPDATE)) or any(
+        map(is_locking_read, names)
+    ):  # no model knows these names
         return True
     return not mapping.ignored.isdisjoint((EXACT_COUNTS, HIDDEN_CONDITIONS, UNIQUE_INSERTS))
 

@@ -37,7 +37,7 @@ from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, HistoryErro
 from splitbrain.checkers.history.assumptions import (
     INVALID,
     Alternative,
-    Assumption,
+    Doubt,
     assume_field,
     assume_option,
 )
@@ -56,6 +56,7 @@ from splitbrain.checkers.interpret.row_evidence import (
     deletes_return_counts,
     own_result,
 )
+from splitbrain.checkers.interpret.row_locks import register_events
 from splitbrain.checkers.interpret.statement_groups import Group, error_at, groups_of
 from splitbrain.checkers.interpret.statement_tags import Tag
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
@@ -113,7 +114,7 @@ class Grouping:
         self._fs = {call.f for call in self._calls}
         #: The first call of the first transaction that was taken as failed only because it has no end.
         self._unfinished: Call | None = None
-        self._deletes_return_counts = deletes_return_counts(self._calls)
+        self._deletes_return_counts = deletes_return_counts(self._calls, history.ignored)
         #: The calls of each transaction, by the index of its first event and by that of its last.
         self.members: dict[int, list[Call]] = {}
         self.facts = NO_FACTS
@@ -162,11 +163,9 @@ class Grouping:
             unseparated_inserts=located(evidence.unseparated_inserts()),
             suspect_inserts=located(evidence.suspect_inserts()),
             uncertain_updates=located(evidence.uncertain_updates),
+            locked_rows=register_events(statements_by_group, evidence.uncertain_updates),
         )
-        for assumption in evidence.assumptions():
-            # Without transactions, a model checks the history, and itself names the results that it leaves out.
-            if has_transactions or not assumption.is_about_results:
-                grouped.assumptions += (assumption,)
+        grouped.assumptions += tuple(evidence.assumptions(has_transactions=has_transactions))
         if self._unfinished is not None:
             grouped.assumptions += (_assumption_on_unfinished(self._unfinished),)
         return grouped
@@ -189,18 +188,14 @@ class Grouping:
         for call in group.calls:
             tag = self._tag(call)
             changed = tag.changed
-            is_bare_number = False
             if changed is None and STATEMENTS.get(call.f) == "delete":
                 result = own_result(call)
                 if call.status == "ok" and call.result is False:
                     changed = False
                 elif self._deletes_return_counts and result is not None:
                     changed = bool(result)
-                    is_bare_number = type(result) is int
             invoked, answered = positions[id(call.invoke)], positions[id(call.complete)]
-            statements.append(
-                Statement(call, tag.verb, changed, is_bare_number, outcome, start, end, invoked, answered)
-            )
+            statements.append(Statement(call, tag.verb, changed, outcome, start, end, invoked, answered))
         return statements
 
     def _txn_events(
@@ -277,7 +272,10 @@ class Grouping:
             has_steps = call.status == "ok" and call.key is None and is_transaction(call.result)
             if has_steps:  # its result is already a list of steps
                 return list(call.result)
-            renaming = f"if the field op holds the names and it is a write, give --field f=op:{call.f}=write"
+            renaming = (
+                f"if the field op holds the names, give --field f=op:{call.f}=select_for_update if it reads a row and "
+                f"locks it, or --field f=op:{call.f}=write if it changes a row"
+            )
             if self._history.format == "memory":
                 renaming = "have the converter or the recording code return one of those as its f"
             raise error_at(
@@ -314,12 +312,12 @@ class Grouping:
         return steps
 
 
-def _assumption_on_unfinished(first: Call) -> Assumption:
+def _assumption_on_unfinished(first: Call) -> Doubt:
     """Return the guess that a transaction without an end has failed. A violation is checked again without it."""
     subject = f"the transaction without a commit or rollback at index {first.invoke.index}"
     other = Alternative((assume_field(UNLOGGED_COMMITS),), meaning="if the log may lack its commit")
     remedy = f"give {assume_option(UNLOGGED_ROLLBACKS)} if it never committed"
-    return Assumption(subject, INVALID, (other,), remedy=remedy, chosen="was taken to have failed")
+    return Doubt(subject, INVALID, (other,), remedy, "was taken to have failed", topic=UNLOGGED_COMMITS)
 
 
 def outcome_of_commit(commit: Call) -> OpType | None:

@@ -95,6 +95,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {"model": "strict-serializable", "allow": ""},
             ("txn", "append", "read"),
             any_name=True,
+            uses={"append": Use.ARGUMENT},
             judges_prefixes=True,
         ),
         "rw-register": CheckerEntry(
@@ -103,6 +104,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {"model": "strict-serializable", "allow": ""},
             ("txn", "read", "write"),
             any_name=True,
+            uses={"write": Use.ARGUMENT},
             judges_prefixes=True,
         ),
         "set": CheckerEntry(

@@ -25,7 +25,6 @@ from splitbrain.checkers.history import (
     History,
     HistoryError,
     Op,
-    is_mismatch,
     is_transaction,
     step_name,
     why_empty,
@@ -33,13 +32,14 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.assumptions import (
     Alternative,
     Assumption,
+    Doubt,
+    assume_field,
     option_of,
 )
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.history.scans import RANGE_NAMES, SCAN_NAMES
+from splitbrain.checkers.history.scans import RANGE_NAMES
 from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, STATEMENTS, in_terms_of, synonym_in
-from splitbrain.checkers.judge.results import REPORTING_SET, Evidence, has_fall
+from splitbrain.checkers.judge.results import REPORTING_SET, Evidence
 from splitbrain.checkers.judge.unknown_operations import advice_on_names
 from splitbrain.checkers.judge.usage import ignored_argument, ignored_evidence
 from splitbrain.checkers.models import Model, model_by_name, uses_of
@@ -99,10 +99,10 @@ def _rival(
         against: the verdict of the chosen target after which the rival is tried.
         is_decisive: see rule 3.
     """
-    subject = "what the operations mean" if is_decisive else "the guarantee"
-    return Assumption(
-        subject, (against,), (Alternative(target=target, meaning=meaning),), is_advice=not is_decisive
-    )
+    alternatives = (Alternative(target=target, meaning=meaning),)
+    if is_decisive:
+        return Doubt("what the operations mean", (against,), alternatives, topic=meaning)
+    return Assumption("the guarantee", (against,), alternatives, is_advice=True)
 
 
 class Choice(msgspec.Struct, frozen=True):
@@ -262,11 +262,6 @@ def _usual_names(names: set[str]) -> set[str]:
     return names
 
 
-def _has_falling_revision(history: History) -> bool:
-    """Whether the revision of a key goes back. That of an absent key may be 0."""
-    return history.has_revisions() and has_fall(history, lambda op: op.revision or None)
-
-
 class _Shape:
     """The names and values of a history's operations, from which a target is inferred."""
 
@@ -303,10 +298,6 @@ class _Shape:
             "fifo-queue": self._choose_queue,
         }.get(model, self._choice_of)
         choice = refine(model)
-        if names <= {*READS, *WRITES, "cas", "delete", *SCAN_NAMES} and _has_falling_revision(self.history):
-            meaning = "if the revision of a key must never go back"
-            rival = _rival("revision-register", meaning, "valid", is_decisive=True)
-            choice = replace(choice, rivals=(rival, *choice.rivals))
         return (
             replace(choice, rivals=(*self._rivals_for_empty_objects(), *choice.rivals))
             if names <= READS
@@ -397,15 +388,7 @@ class _Shape:
         first = next(op.value for op in _sample_invocations(self.history) if op.value)
         if str(first[0][0]).removeprefix(":") in {"read", "write"} and self._repeats_values():
             # Knossos spells steps so; its tests start with values that they do not record.
-            meaning = "if a read of null means that the key is absent"
-            rivals = (
-                [_rival("strict-multi-register", meaning, "valid", is_decisive=True)]
-                if self._reads_null()
-                else []
-            )
-            return self._choice_of(
-                "multi-register", "; this model allows any initial value for a key", *rivals
-            )
+            return self._choice_of("multi-register", "; this model allows any initial value for a key")
         return replace(choice, fallback="strict-multi-register")
 
     def _repeats_values(self) -> bool:
@@ -418,52 +401,21 @@ class _Shape:
         ]
         return len(set(writes)) < len(writes)
 
-    def _reads_null(self) -> bool:
-        """Whether a step of a successful transaction has the value null."""
-        answers = (op.value for op in self.history.lines if op.type == "ok" and is_transaction(op.value))
-        return any(step[-1] is None for steps in answers for step in steps)
-
     def _choose_register(self, model: str) -> Choice:
         """Choose the meaning of a read of null: any value, as in Knossos, or an absent key, as elsewhere."""
-        if self.history.format not in {"edn", "jepsen-log"}:
-            lenient = _rival(model, "if a read of null and a failed cas say nothing about the value")
+        if self.history.format in {"edn", "jepsen-log"}:
             return self._choice_of(
-                "etcd-register", "; in this model, a read of null means that the key is absent", lenient
+                model, "; in this model, a read that returns null is consistent with any value"
             )
-        rivals = []
-        if self._has_late_null_read():
-            meaning = "if a read of null means that the key is absent"
-            rivals.append(_rival("etcd-register", meaning, "valid", is_decisive=True))
-        elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.samples):
-            rivals.append(
-                _rival(
-                    "etcd-register", "if a failed cas means that the value was not the expected one", "valid"
-                )
-            )
-        return self._choice_of(
-            model, "; in this model, a read that returns null is consistent with any value", *rivals
+        lenient = Alternative(
+            (assume_field("nulls"), assume_field("reasons")),
+            target=model,
+            meaning="if a read of null and a failed cas say nothing about the value",
         )
-
-    def _has_late_null_read(self) -> bool:
-        """Whether a read of null began after its key was known to hold a value. Earlier ones fit both readings."""
-        if isinstance(self.history.lines, Events):
-            late_read = self.history.lines.table.late_null_read(self.history.initial is not None)
-            # The fast path on integer columns returns 1 for yes, 0 for no, and -1 if it cannot tell.
-            if late_read >= 0:
-                return late_read == 1
-        keys_with_value = set()
-        began_after_value: dict[int | str, bool] = {}
-        for op in self.history.lines:
-            if op.type == "invoke":
-                began_after_value[op.process] = (
-                    hashable(op.key) in keys_with_value or self.history.initial is not None
-                )
-            elif op.type == "ok" and op.f in READS and op.value is None:
-                if began_after_value.get(op.process):
-                    return True
-            elif op.type == "ok":
-                keys_with_value.add(hashable(op.key))
-        return False
+        rival = Assumption("the guarantee", ("invalid",), (lenient,), is_advice=True)
+        return self._choice_of(
+            "etcd-register", "; in this model, a read of null means that the key is absent", rival
+        )
 
     def _choose_strings(self, model: str) -> Choice:
         """Choose for get, put and append: the model of strings if the first update has one, else lists or ``kv``."""

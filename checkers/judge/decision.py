@@ -4,13 +4,14 @@
     select    select(request, history)           -> a Choice for each model and checker
     decide    decide(history, choices, request)  -> Judgement
 
-A verdict is given only if it does not depend on an assumption: `_settled` repeats these steps for the alternatives.
+A verdict is given only if it does not depend on an assumption: `decide` tries the other meanings of what the history
+leaves open (`checkers.judge.doubts`).
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -24,35 +25,37 @@ from splitbrain.checkers.history import (
     HistoryError,
     refusal,
 )
-from splitbrain.checkers.history.assumptions import Alternative, Assumption, notes_on, option_of
+from splitbrain.checkers.history.assumptions import Alternative, Assumption, Doubt, notes_on, option_of
 from splitbrain.checkers.history.synonyms import empty_as_absent
 from splitbrain.checkers.history.values import show
-from splitbrain.checkers.interpret.fields.errors import ErrorCounts
+from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.interpret.fields.unused_fields import EchoedResults, Expiry, Unexplained
-from splitbrain.checkers.interpret.in_memory import interpreted
+from splitbrain.checkers.interpret.in_memory import interpreted, with_declarations
 from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
-from splitbrain.checkers.interpret.row_evidence import TrustedZeros, ZeroCounts
 from splitbrain.checkers.interpret.statements import GROUPED_NOTE
 from splitbrain.checkers.judge.advice import advice_on, notes_on_missed_commits, notes_on_shared_revision
 from splitbrain.checkers.judge.choice import (
     Choice,
 )
+from splitbrain.checkers.judge.doubts import Inquiry, Outcome, question
+from splitbrain.checkers.judge.errors import ErrorCounts, doubts_on_bare_failures, doubts_on_sentinels
 from splitbrain.checkers.judge.judgement import Judgement, limited_by_evidence
+from splitbrain.checkers.judge.leniency import excused_revisions
 from splitbrain.checkers.judge.selection import SECONDARY_CHECKERS, resolve_name, select, takes_transactions
-from splitbrain.checkers.judge.stored_verdict import compared_with_test
+from splitbrain.checkers.judge.stored_verdict import compared_with_test, stored_verdicts
 from splitbrain.checkers.judge.strength import with_strength
 from splitbrain.checkers.judge.targets import (
     SEQUENTIAL,
     Detail,
     Request,
     by_target,
-    ignored_revisions,
+    checks_revisions,
     is_user_code,
 )
 from splitbrain.checkers.judge.trials import Trial, require_certainty, settle
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.models.registers import REPORTING_KV
-from splitbrain.checkers.models.validation import UserModel, as_recorded, validate_model
+from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
 from splitbrain.checkers.plugins.code_gate import named_by
 from splitbrain.checkers.plugins.own_code import is_place, made
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict, merge
@@ -78,10 +81,13 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
     confirm: ConfirmationScope = "counterexample",
     log: Sequence[LoggedRequest] | None = None,
     strict: bool = False,
+    is_run: bool = False,
+    doubts_pass: bool = True,
 ) -> Judgement:
     """Check the history with what the caller names, else with what its header names, else with what fits it.
 
-    A `log` of committed requests settles indeterminate operations before the model is checked.
+    A `log` of committed requests settles indeterminate operations before the model is checked. `is_run` and
+    `doubts_pass` are described in `Request`; a caller that only seeks violations switches the latter off.
 
     Raises:
         AmbiguousHistoryError: the verdict depends on an assumption; with `strict`, a pass has any, or unchecked data.
@@ -100,11 +106,19 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
         confirm=confirm,
         log=log,
         is_strict=strict,
+        is_run=is_run,
+        doubts_pass=doubts_pass,
     )
     if detail == "verdict":
         request = request.brief()
     request = resolve_name(request, history)
     is_requested = request.model is not None or bool(request.checkers)  # the header is then not used
+    if stored := stored_verdicts(history.source):
+        # A run has tested its own pass, with what its adapter declares, and its verdict counts here too.
+        has_question = any(verdict.code == "ambiguous-history" for verdict in stored)
+        request = replace(
+            request, is_run=True, doubts_pass=doubts_pass and (is_requested or strict or has_question)
+        )
     # Code that the caller names is trusted. Code that only a file's header names needs permission.
     may_load_code = allow_code or is_requested or not history.is_parsed
     with named_by(history.source, allow_code=may_load_code, trusts_own_runs=True):
@@ -141,18 +155,16 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
 
     # The verdict is known. Say what it leaves unchecked, and how much a pass has shown.
     is_pass = _validity(judged, history) == "valid"
-    is_strict_pass = strict and is_pass
-    if is_strict_pass:
-        revisions = ignored_revisions(history, judged, calls, request)
-        if revisions is not None:
-            judged = replace(judged, unchecked={**judged.unchecked, revisions: None})
-    judged = _with_unchecked(judged, history)
+    judged = _with_unchecked(judged, history, request)
     if is_pass and detail != "verdict":
         judged = with_strength(judged, history)
         if recorded is None and not calls:
             judged = judged.noting(notes_on_shared_revision(history, judged.model))
-    if is_strict_pass:
-        require_certainty(history, judged.verdicts[0].unchecked, judged.trials)
+    if is_pass and strict:
+        guesses = [
+            trial for trial in judged.trials if not (isinstance(trial.assumption, Doubt) and trial.outcomes)
+        ]
+        require_certainty(history, judged.verdicts[0].unchecked, guesses)
     if detail == "all":
         return _with_anomaly_names(judged, request.budget)
     return judged
@@ -225,12 +237,13 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
             "this check needs the process of each operation, but no field identifies it; name that "
             "field with --field process=FIELD",
         )
-    guesses, judged = _with_zero_counts_tested(history, judged, request)
+    guesses = [guess for guess in history.assumptions if not isinstance(guess, Doubt)]
     assumptions = []
     for assumption in (*guesses, *_doubts_on_violation(history, judged)):
         if isinstance(assumption, EchoedResults) and choices[0].target != REPORTING_KV:
             continue
-        assumptions.append(_under_named_target(assumption) if choices[0].is_named else assumption)
+        is_settled = isinstance(assumption, Expiry) and choices[0].is_named
+        assumptions.append(msgspec.structs.replace(assumption, overturns=()) if is_settled else assumption)
     trials = _settled(history, assumptions, judged, request)
     first, *others = judged.verdicts
     unexplained = notes_on(one for one in history.assumptions if isinstance(one, Unexplained))
@@ -258,40 +271,6 @@ def _warning_on_times(history: History, model: object) -> str:
     )
 
 
-def _with_zero_counts_tested(
-    history: History, judged: Judgement, request: Request
-) -> tuple[list[Assumption], Judgement]:
-    """Return the history's assumptions without those on counts of 0 rows that cannot matter to the verdict.
-
-    A pass is checked again with exact counts. If that fails, it gets a note, and ``--strict`` asks.
-    """
-    validity = _validity(judged, history)
-    guesses = []
-    for guess in history.assumptions:
-        if isinstance(guess, TrustedZeros) and validity != "invalid":
-            continue
-        if not isinstance(guess, ZeroCounts):
-            guesses.append(guess)
-            continue
-        if validity != "valid":
-            continue
-        (exact,) = guess.alternatives
-        try:
-            other = _reread(history, exact)
-            outcome = _validity(decide(other, select(request.brief(), other), request.brief()), other)
-        except HistoryError:
-            outcome = "ambiguous"
-        if outcome == "valid":
-            # That reading has checked the counts, apart from any for which it lacks the initial rows.
-            subjects = {known.subject for known in history.assumptions}
-            guesses += [new for new in other.assumptions if new.subject not in subjects]
-            continue
-        doubt = f"was not checked, and the history is {outcome} with {exact.option} ({exact.meaning})"
-        guesses.append(msgspec.structs.replace(guess, chosen=doubt))
-        judged = judged.noting([f"{guess.subject} {doubt}; to confirm the pass, give {guess.remedy}"])
-    return guesses, judged
-
-
 def _doubts_on_violation(history: History, judged: Judgement) -> list[Assumption]:
     """Return the assumptions that only a violation makes worth a search, such as that an unread cell is irrelevant."""
     if _validity(judged, history) != "invalid":
@@ -301,15 +280,6 @@ def _doubts_on_violation(history: History, judged: Judgement) -> list[Assumption
     if indexes and (doubt := history.origin.doubt_on_counterexample(indexes)):
         doubts.append(doubt)
     return doubts
-
-
-def _under_named_target(assumption: Assumption) -> Assumption:
-    """Return the assumption without the doubts that the user has settled by naming a model or checker."""
-    if isinstance(assumption, Expiry):
-        return msgspec.structs.replace(assumption, overturns=())
-    if assumption.is_about_results:
-        return msgspec.structs.replace(assumption, overturns=tuple(set(assumption.overturns) - {"valid"}))
-    return assumption
 
 
 def _settled(
@@ -337,11 +307,15 @@ def _settled(
     return settle(history, assumptions, _validity(judged, history), recheck, as_command)
 
 
-def _with_unchecked(judged: Judgement, history: History) -> Judgement:
+def _with_unchecked(judged: Judgement, history: History, request: Request) -> Judgement:
     """Put the counts of unchecked data and of errors beside the first verdict."""
     first, *others = judged.verdicts
     errors = ErrorCounts.of(history)
-    unchecked = (*judged.unchecked, *errors.parts(first.model))
+    unchecked = list(judged.unchecked)
+    for part in errors.parts(first.model):
+        # A strict check asks what the error of a read means, even if the pass holds under both meanings.
+        if request.is_strict or part.part != "reasons" or not judged.has_settled("absent"):
+            unchecked.append(part)
     judged = replace(judged, verdicts=[first.with_unchecked(unchecked), *others])
     return judged if first.valid == "invalid" else judged.noting(errors.notes())
 
@@ -370,9 +344,34 @@ def _reread(history: History, alternative: Alternative, *, is_anew: bool = False
     return other
 
 
+def _declared(history: History, fields: Sequence[str], target: object) -> History:
+    """Return the same events under further declarations: ``assume=``, ``absent=`` and ``mismatch=``."""
+    if not fields:
+        return history
+    if history.origin.is_readable and any(isinstance(one, Doubt) for one in history.assumptions):
+        return _reread(history, Alternative(tuple(fields)))  # its statements are grouped anew
+    return with_declarations(history, mapping_of(fields, terms_of(target)))
+
+
 def decide(history: History, choices: Sequence[Choice], request: Request) -> Judgement:
-    """Run the selected checks on one reading of a history."""
+    """Run the selected checks on a history, and test their verdict under the meanings that it leaves open.
+
+    Raises:
+        AmbiguousHistoryError: the verdict depends on one of those.
+    """
+    if any(checks_revisions(choice.target) for choice in choices):
+        request = replace(request, checks_revisions=True)
     parts = [_decide_one(history, choice, request) for choice in choices]
+    validity = merge(limited_by_evidence(part.verdicts[0], history) for part in parts).valid
+    questions = []
+    for number, choice in enumerate(choices):
+        if parts[number].verdicts[0].valid == validity != "unknown":
+            parts[number], unsettled = _with_doubts_tested(history, parts[number], choice, request)
+            questions.append(unsettled)
+    # A pass needs every check, but one certain violation is enough.
+    if any(questions) and (validity == "valid" or all(questions)):
+        raise question(history, validity, [trial for unsettled in questions for trial in unsettled])
+
     verdicts = [verdict for part in parts for verdict in part.verdicts]
     return replace(
         parts[0],
@@ -382,30 +381,89 @@ def decide(history: History, choices: Sequence[Choice], request: Request) -> Jud
     )
 
 
-def _with_assumptions_tested(
+def _doubts(history: History, judged: Judgement, request: Request) -> Iterator[Doubt]:
+    """Yield the doubts about the verdict of one model or checker."""
+    yield from judged.doubts
+    yield from (guess for guess in history.assumptions if isinstance(guess, Doubt))
+    if judged.verdicts[0].valid == "valid":
+        yield from judged.unchecked.values()
+        errors = ErrorCounts.of(history)
+        yield from errors.doubts_on_answers()
+        if not request.is_run:
+            yield from errors.doubts_on_lost_results()
+            yield from doubts_on_bare_failures(history)
+        return
+    # The events of splitbrain and of Jepsen have null for an absent value, and a user's model has its own ideas.
+    defines_null = history.bare_mismatch or history.model or history.checkers or not history.is_parsed
+    if (history.origin.has_whole_operations or not defines_null) and terms_of(judged.model) is None:
+        yield from doubts_on_sentinels(history)
+
+
+def _with_doubts_tested(
     history: History, judged: Judgement, choice: Choice, request: Request
-) -> Judgement:
-    """Test the assumptions of a choice. Data that another model has checked in a trial is no longer unchecked."""
-    trials = _settled(
-        history, (*choice.assumptions, *filter(None, judged.unchecked.values())), judged, request
-    )
-    confirmed = [assumption for assumption, outcomes in trials if "valid" in outcomes.values()]
-    unchecked = {part: doubt for part, doubt in judged.unchecked.items() if doubt not in confirmed}
-    notes = notes_on(trial.assumption for trial in judged.trials)
-    return replace(judged, trials=(*judged.trials, *trials), unchecked=unchecked).noting(notes)
+) -> tuple[Judgement, list[Trial]]:
+    """Return the judgement without the unchecked data that a trial has checked, and the doubts that remain."""
+    validity = judged.verdicts[0].valid
+    if validity == "valid" and not request.doubts_pass:
+        return judged, []
+    if validity == "valid" and not request.checks_revisions:
+        revisions = excused_revisions(judged.history or history, judged.model)
+        judged = replace(judged, unchecked={**judged.unchecked, **dict(revisions)})
+    guesses: dict[str, Assumption] = {}  # those that only a check under another meaning has made, by subject
+
+    def recheck(meaning: Alternative) -> Outcome:
+        trial_choice = choice
+        if meaning.target is not None:
+            is_sequential = choice.is_sequential and not isinstance(meaning.target, CheckerCall)
+            trial_choice = Choice(meaning.target, "", is_named=True, is_sequential=is_sequential)
+        trial_request = request.brief()
+        if request.recorded is not None and is_user_code(trial_choice.target):
+            recorded = _declared(request.recorded, meaning.fields, trial_choice.target)
+            trial_request = replace(trial_request, recorded=recorded)
+        other = _declared(history, meaning.fields, trial_choice.target)
+        if meaning.target is not None:
+            other = _as_checked(other, choice)
+        if meaning.rewrite is not None:
+            other = meaning.rewrite(other)
+        trial = _decide_one(other, trial_choice, trial_request)
+        guesses.update((one.subject, one) for one in other.assumptions if not isinstance(one, Doubt))
+        return Outcome(trial.verdicts[0].valid, list(_doubts(other, trial, request)))
+
+    inquiry = Inquiry(validity, recheck)
+    rivals = [rival for rival in choice.assumptions if isinstance(rival, Doubt)]
+    doubts = [*rivals, *_doubts(history, judged, request)]
+    inquiry.test(doubts)
+
+    for known in history.assumptions:
+        guesses.pop(known.subject, None)
+    # Those about the other verdict were not tried, and stay assumptions.
+    untried = [doubt for doubt in (*rivals, *history.assumptions) if isinstance(doubt, Doubt)]
+    untried = [doubt for doubt in untried if validity not in doubt.overturns]
+    trials = (*judged.trials, *(Trial(guess, {}) for guess in (*guesses.values(), *untried)))
+    unchecked = {
+        part: doubt for part, doubt in judged.unchecked.items() if doubt.topic not in inquiry.settled
+    }
+    judged = replace(judged, trials=(*trials, *inquiry.settled.values()), unchecked=unchecked)
+    return judged.noting(notes_on(guesses.values())), list(inquiry.unsettled.values())
+
+
+def _as_checked(history: History, choice: Choice) -> History:
+    """Return the history with the convention for absent keys that goes with this choice."""
+    if choice.target == "kv" and (choice.test is not None or not choice.is_named):
+        return empty_as_absent(history)
+    return history
 
 
 def _decide_one(history: History, choice: Choice, request: Request) -> Judgement:
     request = replace(request, is_sequential=choice.is_sequential, is_named=choice.is_named)
     as_read = history
-    if choice.target == "kv" and (choice.test is not None or not choice.is_named):
-        history = empty_as_absent(history)
+    history = _as_checked(history, choice)
     judged = _with_initial_of_test(history, choice, _check_choice(history, choice, request), request)
+    judged = judged.noting(notes_on(trial.assumption for trial in judged.trials))
     if history is not as_read:
         remedy = "--field 'absent=\"\"'"
         empty = Assumption("a read of the empty string", remedy=remedy, chosen="was taken for an absent key")
         judged = _noting_convention(judged, empty, choice)
-    judged = _with_assumptions_tested(history, judged, choice, request)
     if choice.is_sequential:  # callers would look for a linearization of the model
         judged = replace(judged, model=None, why="")
     if request.detail == "all":

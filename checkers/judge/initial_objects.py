@@ -16,7 +16,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import replace
 
 from splitbrain.checkers.history import History, paired_places
-from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.assumptions import Doubt
 from splitbrain.checkers.history.initial_rows import InitialRows
 from splitbrain.checkers.history.values import thaw
 from splitbrain.checkers.judge.judgement import Judgement
@@ -58,8 +58,8 @@ def by_initial_value(history: History, rows: InitialRows, check: Callable[[Histo
         operations=sum(verdict.operations for verdict in verdicts),
         keys=sum(verdict.keys for verdict in verdicts),
     )
-    # The arguments and results that any part's check left out, each with the guess that this rests on, if any.
-    unchecked: dict[Unchecked, Assumption | None] = {}
+    # The arguments and results that any part's check left out, each with its doubt.
+    unchecked: dict[Unchecked, Doubt] = {}
     for judgement in judgements:
         unchecked.update(judgement.unchecked)
     if total.valid == "valid":

@@ -14,10 +14,10 @@ from splitbrain.checkers.history import (
     is_transaction,
     step_name,
 )
-from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.assumptions import Doubt
 from splitbrain.checkers.history.calls import calls_of
 from splitbrain.checkers.history.values import same
-from splitbrain.checkers.interpret.fields.errors import is_absent_by
+from splitbrain.checkers.judge.errors import ErrorCounts
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.models import Model
@@ -53,7 +53,8 @@ class Judgement:
         why: the reason for that choice, if the user did not name it.
         history: as the model saw it, with the model's names for the operations.
         is_requested: whether the user named the model or the checkers.
-        unchecked: the arguments and results that the checks left out, each with the assumption to test, if any.
+        unchecked: the data that the checks left out, each part with the doubt that it raises about a pass.
+        doubts: the other doubts that the checks have raised.
         trials: the assumptions behind the verdicts, and how each was tested.
     """
 
@@ -62,7 +63,8 @@ class Judgement:
     why: str = ""
     history: History | None = None
     is_requested: bool = False
-    unchecked: Mapping[Unchecked, Assumption | None] = field(default_factory=dict)
+    unchecked: Mapping[Unchecked, Doubt] = field(default_factory=dict)
+    doubts: tuple[Doubt, ...] = ()
     trials: tuple[Trial, ...] = ()
 
     def noting(self, notes: Sequence[str]) -> Judgement:
@@ -70,15 +72,14 @@ class Judgement:
         first, *others = self.verdicts
         return replace(self, verdicts=[replace(first, notes=(*first.notes, *notes)), *others])
 
-    def verdict(self, history: History, *, needs_reads: bool = True) -> Verdict:
+    def verdict(self, history: History) -> Verdict:
         """Merge the verdicts with those that the run stored. A pass with too little evidence becomes ``unknown``.
 
-        With `needs_reads`, that includes a history whose reads never succeeded.
+        That includes a history whose reads never succeeded.
         """
         verdicts = [limited_by_evidence(verdict, history) for verdict in self.verdicts]
         if (
-            needs_reads
-            and all(verdict.valid == "valid" for verdict in verdicts)
+            all(verdict.valid == "valid" for verdict in verdicts)
             and (
                 cause := why_unobserved(
                     self.history or history, by_names=not isinstance(self.model, UserModel)
@@ -90,16 +91,15 @@ class Judgement:
         return merge([*verdicts, *verdicts_of_run(history.source, verdicts, is_requested=self.is_requested)])
 
     def _has_checked_absence(self, history: History) -> bool:
-        """Whether a read failed because its key was absent, and a trial has passed with that as its result."""
-        # The values of --field under which a trial found the history valid.
-        passing_options = {
-            mapping
-            for assumption, outcomes in self.trials
-            for alternative in assumption.alternatives
-            if outcomes.get(alternative.option) == "valid"
-            for mapping in alternative.fields
-        }
-        return bool(passing_options) and any(is_absent_by(op, passing_options) for op in history.lines)
+        """Whether a read failed because its key may have been absent, and the pass has held with that as its result."""
+        parts = ErrorCounts.of(history).parts("")
+        return self.has_settled("absent") and any(part.part == "reasons" for part in parts)
+
+    def has_settled(self, topic: str) -> bool:
+        """Whether the verdict has held under another meaning of the doubt with this topic."""
+        return any(
+            isinstance(doubt, Doubt) and doubt.topic == topic and outcomes for doubt, outcomes in self.trials
+        )
 
 
 def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
@@ -226,16 +226,27 @@ def _failed_read(history: History) -> str:
 def _failed_query(history: History) -> str:
     """Do as `_failed_read` does, without relying on names. A *query* is an operation that has no argument.
 
-    The state counts as observed if a query succeeded, or if any result differs from its argument.
+    The state counts as observed if a query succeeded, or if any result differs from its argument. What was observed
+    before the first operation with an argument was only the initial state, and does not count.
     """
     arguments: dict[int | str, object] = {}
-    queries, succeeded = set(), set()
+    queries: set[str] = set()
+    succeeded: set[str] = set()
+    is_observed = is_updated = False
     for op in map(history.lines.__getitem__, range(len(history))):
         if op.type == "invoke" and type(op.process) is int:
             arguments[op.process] = op.value
-            queries |= {op.f} if op.value is None else set()
+            if op.value is None:
+                queries.add(op.f)
+            elif not is_updated:
+                is_updated = True
+                if succeeded:
+                    queries, succeeded, is_observed = set(), set(), False
         elif op.type == "ok":
-            if op.value is not None and not same(op.value, arguments.get(op.process)):
-                return ""
             succeeded.add(op.f)
+            is_observed = is_observed or (
+                op.value is not None and not same(op.value, arguments.get(op.process))
+            )
+            if is_observed and is_updated:
+                return ""
     return min(queries, default="") if queries.isdisjoint(succeeded) else ""

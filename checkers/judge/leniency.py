@@ -1,101 +1,71 @@
-"""Finds the observations that a model excuses: reads of null, failed comparisons, doubtful flags and revisions.
+"""Finds the observations that a pass has excused: reads of null, failed comparisons, torn scans and revisions.
 
-A strict check tries a model that uses them. If that passes too, they are checked; otherwise they count as unchecked.
-
-For revisions it is also enough that ``revisions:reads=store`` passes, if that check finds no violation without the
-revisions of reads.
+Each comes with a `Doubt`, whose other meaning is the model, the checker or the declaration that uses it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from types import NoneType
 
 from msgspec import structs
 
-from splitbrain.checkers.history import READS, SCAN, WRITES, History, Op, is_mismatch
-from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.history import READS, SCAN, CheckerCall, History, Op, is_mismatch
+from splitbrain.checkers.history.assumptions import VALID, Alternative, Doubt, assume_field, assume_option
 from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.history.scans import ATOMIC
-from splitbrain.checkers.history.summaries import answers_of
-from splitbrain.checkers.history.values import KEY_CHARS, freeze, same, show
-from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
+from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
+from splitbrain.checkers.judge.errors import IF_MISMATCH, REASONS, SAYS_NOTHING
 from splitbrain.checkers.judge.strength import LateReads, accesses
 from splitbrain.checkers.linear import scans
-from splitbrain.checkers.models import Model, MultiRegister, Register
-from splitbrain.checkers.models.effects import Use
-from splitbrain.checkers.models.registers import LENIENT_MODELS
-from splitbrain.checkers.models.versioned import PUT
+from splitbrain.checkers.models import Model, MultiRegister, Register, details_of
+from splitbrain.checkers.models.registers import LENIENT_MODELS, ReportingKv, StringKv
+from splitbrain.checkers.models.revisions import REVISION_MODELS
 from splitbrain.checkers.verdict.unchecked import Unchecked
 
-#: The words of these parts in `NAMED_ASSUMPTIONS`.
+#: The words of these parts in `NAMED_ASSUMPTIONS`. The second is also the name of a checker.
 NULLS, REVISIONS = "nulls", "revisions"
-_CONDITIONAL = ("cas", "acquire", "release")
+#: What a check has left out, and the doubt that this raises.
+Excuse = tuple[Unchecked, Doubt]
 
 
-def excused_parts(
-    history: History, model: Model, passes: Callable[[Model], bool] | None
-) -> Iterator[Unchecked]:
-    """Yield what a lenient model has excused in a valid history. A strict check gives `passes`, which tries a model."""
-    if not isinstance(model, Register | MultiRegister) or model.strict_nil:
-        return
-    if NULLS not in history.ignored:
-        model = replace(model, strict_nil=True)
-        nulls = _late_nulls(history, model)
-        if passes is not None and (nulls or isinstance(model, MultiRegister) or _null_reads(history.samples)):
-            nulls = [] if passes(model) else nulls or _null_reads(history.lines)
-        if nulls:
-            yield unchecked_nulls(model.name, nulls[0], len(nulls))
-            return
-    if passes is None or not isinstance(model, Register) or "reasons" in history.ignored:
-        return
-    if any(map(_is_mismatch, history.samples)) and not passes(replace(model, uses_mismatch=True)):
-        failed = list(filter(_is_mismatch, history.lines))
-        yield Unchecked(
-            part="reasons",
-            f="cas",
-            count=len(failed),
-            example=show(failed[0].error),
-            index=failed[0].index,
-            options=("--model etcd-register",),
-        )
-
-
-def unchecked_atomicity(
-    history: History, model: Model, passes: Callable[[History], bool] | None
-) -> Iterator[Unchecked]:
-    """Yield the successful scans, if they were checked key by key and nothing declares that to be enough.
-
-    A strict check gives `passes`, which tries them as atomic ones.
-    """
-    if scans.has_scans(history, model) and scans.declared_atomicity(history, model) is None:
-        declared = history.with_lines(history.lines)
-        declared.ignored = history.ignored | {ATOMIC}
-        if passes is not None and passes(declared):
-            return
-        events = [op for op in history.lines if op.f == SCAN and op.type == "ok"]
-        for first in events[:1]:
-            yield Unchecked(
-                part="atomicity",
-                f=SCAN,
-                count=len(events),
-                example=show(freeze(first.value), KEY_CHARS),
-                index=first.index,
-                options=(assume_option(ATOMIC),),
-            )
-
-
-def unchecked_nulls(model: str, example: Op, count: int) -> Unchecked:
-    """Describe the reads of null that the model of this name lets match any value."""
-    options = (f"--model {LENIENT_MODELS[model]}",) if model in LENIENT_MODELS else ()
-    return Unchecked(
-        part="nulls", f=example.f, count=count, example="null", index=example.index, options=options
+def _excuse(part: str, events: Sequence[Op], example: str, chosen: str, *stricter: Alternative) -> Excuse:
+    """Describe a part of these events, which the check has left out; `example` shows that of the first."""
+    first = events[0]
+    unchecked = Unchecked(
+        part=part,  # type: ignore[arg-type]
+        f=", ".join(sorted({op.f for op in events})),
+        count=len(events),
+        example=example,
+        index=first.index,
+        options=(stricter[0].option,),
     )
+    noun = {NULLS: "result", REASONS: "failure", REVISIONS: "revision"}.get(part, part)
+    subject = f"the {noun} of the {first.f} at index {first.index} ({example})"
+    remedy = assume_option(NON_ATOMIC if part == "atomicity" else part)
+    return unchecked, Doubt(subject, VALID, stricter, remedy, chosen, topic=f"{part} of {unchecked.f}")
 
 
-def _is_mismatch(op: Op) -> bool:
-    return op.type == "fail" and is_mismatch(op, bare=False)
+def excused_observations(history: History, model: Model) -> Iterator[Excuse]:
+    """Yield the reads of null and the failed comparisons that a lenient model has excused."""
+    if not isinstance(model, Register | MultiRegister):
+        return
+    name = LENIENT_MODELS.get(model.name, model.name)
+    if not model.strict_nil and NULLS not in history.ignored and (nulls := _suspect_nulls(history, model)):
+        stricter = replace(model, name=name, strict_nil=True)
+        absent = Alternative(target=stricter, meaning="if a read of null means that the key is absent")
+        yield _excuse(NULLS, nulls, "null", "was taken to match any value", absent)
+    if not isinstance(model, Register) or model.uses_mismatch or REASONS in history.ignored:
+        return
+
+    def is_failed_comparison(op: Op) -> bool:
+        return op.type == "fail" and is_mismatch(op, bare=history.bare_mismatch)
+
+    if any(map(is_failed_comparison, history.samples)):
+        differs = Alternative(target=replace(model, name=name, uses_mismatch=True), meaning=IF_MISMATCH)
+        yield _excuse(
+            REASONS, list(filter(is_failed_comparison, history.lines)), "mismatch", SAYS_NOTHING, differs
+        )
 
 
 def _null_reads(events: Sequence[Op]) -> list[Op]:
@@ -103,102 +73,61 @@ def _null_reads(events: Sequence[Op]) -> list[Op]:
     return [op for op in answers if any(is_read and value is None for is_read, _, value in accesses(op))]
 
 
-def _late_nulls(history: History, model: Register | MultiRegister) -> list[Op]:
-    """Return the reads of null that began when their key was known to hold a value."""
+def _suspect_nulls(history: History, model: Register | MultiRegister) -> list[Op]:
+    """Return the reads of null that may be wrong: for a register, those that began after it had a value."""
     lines = history.lines
-    if isinstance(model, Register):
-        has_initial = model.start is not None
-        if not any(op.value is None and op.type == "ok" and op.f in READS for op in history.samples):
-            return []
-        if isinstance(lines, Events) and lines.table.late_null_read(has_initial) == 0:
-            return []
-        if has_initial:
-            return _null_reads(lines)
+    if isinstance(model, MultiRegister):  # another step of the same transaction may contradict a null
+        return _null_reads(lines)
+    if not any(op.value is None and op.type == "ok" and op.f in READS for op in history.samples):
+        return []
+    if model.start is not None:
+        return _null_reads(lines)
+    if isinstance(lines, Events) and lines.table.late_null_read(False) == 0:
+        return []
     late = LateReads()
     return [op for op in lines if type(op.process) is int and None in late.add(op, learns_from_reads=True)]
 
 
-def doubtful_flags(history: History, uses: Mapping[str, Use], *, needs_contrast: bool) -> list[Op]:
-    """Return the completions that count as successes, although their result, null or 0, may report a rejection.
-
-    With `needs_contrast`, another operation of the same name must report its success, as by true or 1.
-    """
-    if "results" in history.ignored:
-        return []
-    fs = [f for f, use in uses.items() if f == PUT or (f in _CONDITIONAL and Use.RESULT not in use)]
-    return [op for f in fs for op in _doubtful_flags_of(history, f, needs_contrast=needs_contrast)]
-
-
-def _doubtful_flags_of(history: History, f: str, *, needs_contrast: bool) -> list[Op]:
-    """Return the successful completions of `f` whose result is null or 0, if its results look like flags.
-
-    For example, if one cas returned 1 and another 0, the latter is doubtful. If the first returned 7, neither is.
-    """
-    # The samples have one event of each kind, so most histories are settled without a pass over all events.
-    result_types = set()
-    writes_have_results = False
-    for op in history.samples:
-        if op.type != "ok":
-            continue
-        if op.f == f:
-            result_types.add(type(op.value))
-        if op.f in WRITES and op.value is not None:
-            writes_have_results = True
-    if result_types.isdisjoint((int, NoneType)):
-        return []
-    # Only a cas is doubtful by itself, and only in a history that records no failed comparison in the usual way.
-    if not needs_contrast:
-        needs_contrast = f != "cas" or any(map(_is_mismatch, history.samples))
-    # Null is the usual acknowledgment, except in a history whose writes have results.
-    if result_types == {NoneType} and (needs_contrast or not writes_have_results):
-        return []
-
-    negative = []
-    has_contrast = False
-    for invocation, completion in answers_of(history, f):
-        result = completion.value
-        if result is None:
-            negative.append(completion)
-        elif same(result, 0):
-            if not same(invocation.value, 0):  # a result that repeats the argument is no flag
-                negative.append(completion)
-        elif result and not same(result, invocation.value):
-            if not (result == 1 or is_acknowledgment(result)):  # the results are data, and not flags
-                return []
-            has_contrast = True
-    if needs_contrast and not has_contrast:
-        return []
-    return negative
+def excused_atomicity(history: History, model: Model) -> Iterator[Excuse]:
+    """Yield the successful scans, if they were checked key by key and nothing declares that to be enough."""
+    if not scans.has_scans(history, model) or scans.declared_atomicity(history, model) is not None:
+        return
+    if events := [op for op in history.lines if op.f == SCAN and op.type == "ok"]:
+        atomic = Alternative((assume_field(ATOMIC),), meaning="if a scan is a snapshot")
+        example = show(freeze(events[0].value), KEY_CHARS)
+        yield _excuse("atomicity", events, example, "was not required", atomic)
 
 
-def as_rejections(history: History, completions: Sequence[Op]) -> History:
-    """Return the history in which these operations returned false."""
-    rejected = {
-        id(op): structs.replace(op, value=False)
-        if op.f == PUT
-        else structs.replace(op, type="fail", error="mismatch")
-        for op in completions
-    }
-    return history.with_lines([rejected.get(id(op), op) for op in history.lines])
-
-
-def flag_message(example: Op, as_success: str, as_rejection: str) -> str:
-    """Explain that the verdict depends on the meaning of a doubtful flag."""
-    return (
-        f"the {example.f} at index {example.index} returned {show(freeze(example.value))}. The history is {as_success} "
-        f"if that means success, but {as_rejection} if it means a rejection; record a rejection as false, as with "
-        f"bool(result), or give {assume_option('results')} if it means success"
+def excused_revisions(history: History, model: Model | None) -> Iterator[Excuse]:
+    """Yield the revisions that the model, or a checker if that is None, has not used."""
+    if REVISIONS in history.ignored or not history.has_revisions():
+        return
+    by_checker = Alternative(
+        target=CheckerCall(REVISIONS), meaning="if revisions must never repeat or go back"
     )
-
-
-def unchecked_revisions(history: History, option: str) -> Unchecked:
-    """Describe the revisions of a history that has some, and the option that checks them."""
+    stricter = [by_checker]
     events = [op for op in history.lines if op.revision is not None]
-    return Unchecked(
-        part="revisions",
-        f=", ".join(sorted({op.f for op in events})),
-        count=len(events),
-        example=str(events[0].revision),
-        index=events[0].index,
-        options=(option,),
-    )
+    of_scans = [op for op in events if op.f == SCAN]
+    if model is not None and ("revision" in details_of(model) or model.name in REVISION_MODELS):
+        events = []
+    elif isinstance(model, Register | ReportingKv | StringKv) and "append" not in history.client_fs():
+        # Reads report the revision of their key in some histories, and that of the store in others.
+        by_model = Alternative(
+            target="revision-register", meaning="if the revision of a key must never go back"
+        )
+        stricter = [by_model, structs.replace(by_model, rewrite=_without_revisions_of_the_store)]
+    if events:
+        yield _excuse(REVISIONS, events, str(events[0].revision), "was not checked", *stricter)
+    # No model checks the revision of a scan.
+    if of_scans and model is not None and scans.has_scans(history, model):
+        yield _excuse(REVISIONS, of_scans, str(of_scans[0].revision), "was not checked", by_checker)
+
+
+def _without_revisions_of_the_store(history: History) -> History:
+    """Remove the revisions of reads, provided that they are right as those of the whole store."""
+    from splitbrain.checkers.workloads.revisions import check_revisions  # noqa: PLC0415 - few histories need it
+
+    if check_revisions(history, reads="store").valid != "valid":
+        return history
+    lines = [structs.replace(op, revision=None) if op.f in READS else op for op in history.lines]
+    return history.with_lines(lines)

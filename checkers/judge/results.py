@@ -3,10 +3,8 @@
 A result *shows the state* if it is a flag, a previous value, a counter or a token. The others, such as status codes,
 revisions and IDs, are beyond every built-in model, and `checkers.judge.usage` counts them.
 
-*Acknowledgments* are the argument, a word such as "OK", and true, except from a removal or an addition to a set. If one
-kind of update always returns null while others return previous values, those nulls count as acknowledgments. A null or
-0 beside results of true, 1 or "OK" may mean that a cas, acquire or release was rejected; if the verdict depends on
-that, the history is refused.
+*Acknowledgments* are the argument, a word such as "OK", true, and a map of those. So is null, unless other operations
+of the same name say "OK" or true: it may then mean a rejection.
 """
 
 from __future__ import annotations
@@ -15,14 +13,14 @@ import math
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from enum import IntEnum
-from itertools import islice
+from types import NoneType
 from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import WRITES, History, Op, collector_paused
+from splitbrain.checkers.history import WRITES, History, Op, collector_paused, is_mismatch
 from splitbrain.checkers.history.calls import calls_of, hashable
-from splitbrain.checkers.history.summaries import Answer, answers_of, own_results, proves_unwritten
+from splitbrain.checkers.history.summaries import Answer, answers_of, own_results
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import FALSE, TRUE, same
 from splitbrain.checkers.interpret.fields import leaves
@@ -33,15 +31,15 @@ from splitbrain.checkers.interpret.fields.vocabulary import (
     is_update_result_name,
     outcome_of,
 )
+from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import NO_RESULT, REPORTING_KV
+from splitbrain.checkers.models.versioned import PUT
 
 REPORTING_SET = "set-with-results"
 #: The updates that may return the previous value of their key.
 KEY_UPDATES = WRITES | {"delete", "cas"}
 #: If an addition returns a map, these fields may hold the counter.
 _COUNTER_NAMES = frozenset({"value", "count", "counter", "total", "new_value"})
-#: The results at each end of a history that `_has_revisions_in_columns` tries. This affects only speed.
-_SHORTCUT_RESULTS = 32
 
 
 class Evidence(IntEnum):
@@ -52,13 +50,26 @@ class Evidence(IntEnum):
     CLEAR = 2
 
 
-def first_result(history: History, f: str, known: Collection[str]) -> Op | None:
-    """Return the first completion of `f` that says more than that it succeeded; `known` are the model's operations."""
-    may_be_flag = _may_report_change(f, known)
+def first_result(history: History, f: str) -> Op | None:
+    """Return the first completion of `f` that says more than that it succeeded."""
+    has_acknowledgment = False
     for op in own_results(history, f):
-        if not is_acknowledgment(op.value) or (may_be_flag and op.value is True):
+        if not acknowledges(op.value):
             return op
+        has_acknowledgment = has_acknowledgment or bool(op.value)
+    if has_acknowledgment and any((op.type, op.f, op.value) == ("ok", f, None) for op in history.samples):
+        return next((op for _, op in answers_of(history, f) if op.value is None), None)
     return None
+
+
+def acknowledges(result: Any) -> bool:
+    """Whether the result of an update is a word, a flag or a map that only says that it succeeded."""
+    if not isinstance(result, dict):
+        return is_acknowledgment(result)
+    return all(
+        flag_outcome(name) == "ok" if value is True else value is None or is_acknowledgment(value)
+        for name, value in leaves(result)
+    )
 
 
 def _may_report_change(f: str, known: Collection[str]) -> bool:
@@ -69,12 +80,15 @@ def _may_report_change(f: str, known: Collection[str]) -> bool:
 @collector_paused()
 def evidence_of(history: History, f: str, known: Collection[str], *, is_declared: bool = False) -> Evidence:
     """Classify the results of `f`. With `is_declared`, they are previous values unless their form rules that out."""
-    if first_result(history, f, known) is None or (not is_declared and _has_revisions_in_columns(history, f)):
+    may_be_flag = _may_report_change(f, known)
+    if all(
+        is_acknowledgment(op.value) and not (may_be_flag and op.value is True)
+        for op in own_results(history, f)
+    ):
         return Evidence.NONE
     answers = list(answers_of(history, f))
     results = {hashable(answer.completion.value) for answer in answers}
     written = written_values(history)
-    may_be_flag = _may_report_change(f, known)
     if len(results) == 1 and _is_status(history, answers, written, may_be_flag=may_be_flag):
         return Evidence.NONE
     if _truth_values(history, answers, written):
@@ -139,19 +153,6 @@ def _are_receipts(
     if result_type is int:  # a revision may equal a value by chance, and -1 or 0 may stand for an absent key
         return any(isinstance(result, int) and result > 0 for result in results - written)
     return results.isdisjoint(written)
-
-
-def _has_revisions_in_columns(history: History, f: str) -> bool:
-    """Whether a few results already prove `_are_receipts`, so that a long history need not be decoded."""
-    if f not in KEY_UPDATES or any(
-        type(op.value) is not int for op in history.samples if (op.type, op.f) == ("ok", f)
-    ):
-        return False
-    first = islice(own_results(history, f), _SHORTCUT_RESULTS)
-    last = islice((op for op in reversed(history.lines) if (op.type, op.f) == ("ok", f)), _SHORTCUT_RESULTS)
-    numbers = {op.value for op in (*first, *last) if op.value > 0 and op.value != history.initial}
-    may_be_flags = len(numbers) <= 2
-    return not may_be_flags and proves_unwritten(history, numbers)
 
 
 def _returns_operand(answer: Answer, position: int) -> bool:
@@ -263,7 +264,7 @@ def _holds_result(f: str, name: str, value: Any) -> bool:
     return is_counter or (value is not None and is_update_result_name(name))
 
 
-def reports_failure(result: Any) -> bool:
+def _reports_failure(result: Any) -> bool:
     """Whether a result is a map with an error, or with a flag of success that is false."""
     return any(
         (value is False and flag_outcome(name) == "ok")
@@ -315,11 +316,75 @@ def new_values_as_successes(history: History, plain: History) -> list[Op]:
     return replaced
 
 
-def possible_refusals(history: History, f: str, known: Collection[str]) -> list[Op]:
-    """Return the successful completions of `f` whose result may say that the operation had no effect.
+def possible_rejections(history: History, uses: Mapping[str, Use]) -> list[Op]:
+    """Return the successful completions whose result, which the model ignores, may say that they had no effect."""
+    if "results" in history.ignored:
+        return []
+    suspects = []
+    for f in sorted(history.client_fs() & uses.keys()):
+        is_ignored = Use.RESULT not in uses[f]
+        if f == PUT or (is_ignored and f in ("cas", "acquire", "release")):
+            suspects += _doubtful_flags(history, f)
+        if is_ignored:
+            suspects += _odd_results(history, f, uses)
+            if any((op.type, op.f) == ("ok", f) and isinstance(op.value, dict) for op in history.samples):
+                suspects += [op for _, op in answers_of(history, f) if _reports_failure(op.value)]
+    return suspects
 
-    That is a cas that returns another value than its operands, or a write with an odd result among acknowledgments.
+
+def as_rejections(completions: Sequence[Op], history: History) -> History:
+    """Return the history in which these operations had no effect."""
+    indexes = {op.index for op in completions}
+
+    def rejected(op: Op) -> Op:
+        if op.f == PUT:
+            return replace(op, value=False)
+        return replace(op, type="fail", error="mismatch" if op.f == "cas" else None)
+
+    return history.with_lines(
+        [rejected(op) if op.type == "ok" and op.index in indexes else op for op in history.lines]
+    )
+
+
+def _doubtful_flags(history: History, f: str) -> list[Op]:
+    """Return the successful completions of `f` whose result is null or 0, if its results look like flags.
+
+    For example, if one cas returned 1 and another 0, the latter is doubtful. If the first returned 7, neither is.
     """
+    # The samples have one event of each kind, so most histories are settled without a pass over all events.
+    answered = [op for op in history.samples if op.type == "ok"]
+    result_types = {type(op.value) for op in answered if op.f == f}
+    if result_types.isdisjoint((int, NoneType)):
+        return []
+    # Only a cas is doubtful by itself, and only in a history that records no failed comparison in the usual way.
+    needs_contrast = f != "cas" or any(
+        op.type == "fail" and is_mismatch(op, bare=False) for op in history.samples
+    )
+    # Null is the usual acknowledgment, except in a history whose writes have results.
+    writes_have_results = any(op.f in WRITES and op.value is not None for op in answered)
+    if result_types == {NoneType} and (needs_contrast or not writes_have_results):
+        return []
+
+    negative = []
+    has_contrast = False
+    for invocation, completion in answers_of(history, f):
+        result = completion.value
+        if result is None:
+            negative.append(completion)
+        elif same(result, 0):
+            if not same(invocation.value, 0):  # a result that repeats the argument is no flag
+                negative.append(completion)
+        elif result and not same(result, invocation.value):
+            if not (result == 1 or is_acknowledgment(result)):  # the results are data, and not flags
+                return []
+            has_contrast = True
+    if needs_contrast and not has_contrast:
+        return []
+    return negative
+
+
+def _odd_results(history: History, f: str, known: Collection[str]) -> list[Op]:
+    """Return each cas that returns neither operand, or each write with an odd result among acknowledgments."""
     if f != "cas" and f not in WRITES:
         return []
     answers = list(answers_of(history, f))

@@ -1,8 +1,9 @@
-"""Three rules for logs of statements, which the definitions of isolation levels in Elle do not have.
+"""Four rules for logs of statements, which the definitions of isolation levels in Elle do not have.
 
     begin, select x -> 11, rollback              11 must have been committed, or be the transaction's own write
     begin, update x=11, select x -> 10, commit   no level of SQL lets a transaction miss its own write
     insert x=1, insert x=2, and no delete        with ``--assume unique-inserts``, no level lets both commit
+    select x for update -> 10, commit            x must still be 10 at the commit; see `checkers.interpret.row_locks`
 
 Nothing more is asked of a transaction that did not commit: it may have seen stale values, or a mixture of states.
 Where a rule cannot be decided, the pass gets an `Assumption`, which ``--strict`` asks about.
@@ -19,7 +20,10 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.history import SCAN, CheckerCall, History, is_transaction, step_name
+from msgspec import structs
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import SCAN, CheckerCall, History, Op, is_transaction, step_name
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.history.origin import RowWrite
@@ -28,6 +32,8 @@ from splitbrain.checkers.history.synonyms import STATEMENTS
 from splitbrain.checkers.interpret.row_evidence import GIVE_INITIAL_ROWS, RECORD_COUNTS
 from splitbrain.checkers.judge.judgement import Judgement
 from splitbrain.checkers.judge.trials import Trial
+from splitbrain.checkers.linear import check_linearizable
+from splitbrain.checkers.models import model_by_name
 from splitbrain.checkers.transactions import Anomalies, Transaction, rows, show_value, transactions_of
 from splitbrain.checkers.transactions.isolation import ANOMALIES, DIRTY_READ, forbids, models_in, violated
 from splitbrain.checkers.verdict import Verdict
@@ -38,7 +44,7 @@ _Item = tuple[str, Hashable]
 _NEVER_IN_SQL = frozenset({"internal", "lost-update"})
 
 
-def with_statement_rules(judged: Judgement, history: History, target: object) -> Judgement:
+def with_statement_rules(judged: Judgement, history: History, target: object, budget: Budget) -> Judgement:
     """Make the verdict invalid if the history breaks a rule that its `target` has not checked."""
     verdict = judged.verdicts[0]
     if verdict.valid == "invalid" or verdict.code in ("checker-error", "unsuitable-check"):
@@ -56,6 +62,13 @@ def with_statement_rules(judged: Judgement, history: History, target: object) ->
     elif facts.unseparated_inserts and isinstance(target, CheckerCall) and "G0-realtime" in forbidden:
         _report_inserts(calls, facts.unseparated_inserts, "no delete of that key ran in time", findings)
 
+    if facts.locked_rows:
+        of_locks = _check_locked_rows(calls, history, budget, findings)
+        if of_locks.valid == "unknown":
+            judged = replace(
+                judged, verdicts=[replace(verdict, valid="unknown", code=of_locks.code, cause=of_locks.cause)]
+            )
+
     names = sorted(findings.examples.keys() & (forbidden | _NEVER_IN_SQL) - allowed)
     if names:
         return replace(judged, verdicts=[_invalid(verdict, names, findings)])
@@ -64,6 +77,37 @@ def with_statement_rules(judged: Judgement, history: History, target: object) ->
         doubts.append(_assumption_on_insert(facts.suspect_inserts[0]))
     trials = [Trial(doubt, {}) for doubt in doubts if doubt is not None]
     return replace(judged, trials=(*judged.trials, *trials))
+
+
+def _check_locked_rows(
+    calls: Sequence[Call], history: History, budget: Budget, findings: Anomalies
+) -> Verdict:
+    """Record a locking read whose row did not have that value when its transaction committed."""
+    events = history.origin.statement_facts.locked_rows
+    # Concurrent writes before the log give each row its first value. Without initial rows, any that was read will do.
+    starts: dict[_Item, Op] = {}
+    for op in events:
+        value = op.value[0] if op.f == "cas" else op.value
+        item = _item(op.key, value)
+        if op.f != "write" and (history.initial is None or _is_initial(item, history.initial, set())):
+            starts.setdefault(
+                item, Op(-1, events[0].time_ns - 1, -1 - len(starts), "invoke", "write", op.key, value)
+            )
+    recorded = [*starts.values(), *(structs.replace(op, type="ok") for op in starts.values()), *events]
+    numbered = [structs.replace(op, index=position, revision=None) for position, op in enumerate(recorded)]
+    verdict = check_linearizable(History(numbered, timed=history.timed), model_by_name("kv"), budget=budget)
+    if verdict.valid == "invalid":
+        processes = {recorded[position].process for position in (*verdict.proof, *verdict.at[:1])}
+        commits = [op for op in events if op.process in processes and op.type == "ok"]
+        last_indexes = {op.index for op in commits}
+        involved = [
+            Transaction(call, tuple(_steps_of(call))) for call in calls if call.complete.index in last_indexes
+        ]
+        message = (
+            f"a read that locked key {commits[-1].key} missed a finished commit, or its lock did not hold"
+        )
+        findings.add_among("lost-update", commits[-1].index, message, *involved)
+    return verdict
 
 
 def _assumption_on_insert(insert: RowWrite) -> Assumption:

@@ -41,12 +41,8 @@ def verdicts_of_run(
         repeated: the verdicts of the checks that were just made.
         is_requested: whether the user named their model or checkers.
     """
-    history = place_of(Path(source))
-    run: Any = history.parent
-    if history.name.removesuffix(PACKED) != _HISTORY or not is_stored_run(run):
-        return
     current = {verdict.checker: verdict.valid for verdict in repeated}
-    for stored in _read_verdicts(run / _RESULTS):
+    for stored in stored_verdicts(source):
         repeated_validity = current.get(stored.checker)
         is_replaced = repeated_validity is not None and (
             is_requested or repeated_validity == "invalid" or stored.valid == "unknown"
@@ -55,6 +51,15 @@ def verdicts_of_run(
         is_redundant = stored.cause is None and "invalid" in current.values()
         if stored.valid != "valid" and not is_replaced and not is_redundant:
             yield replace(stored, cause=stored.cause or "reported by the run")
+
+
+def stored_verdicts(source: str) -> list[Verdict]:
+    """Return the verdicts that a run has stored; none if this file is not the history of a stored run."""
+    history = place_of(Path(source))
+    run: Any = history.parent
+    if history.name.removesuffix(PACKED) != _HISTORY or not is_stored_run(run):
+        return []
+    return _read_verdicts(run / _RESULTS)
 
 
 def _read_verdicts(file: Place) -> list[Verdict]:

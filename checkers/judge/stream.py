@@ -32,21 +32,14 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.assumptions import Assumption, assume_option, notes_on
 from splitbrain.checkers.history.values import freeze, same, show
 from splitbrain.checkers.interpret.fields import NO_MAPPING
-from splitbrain.checkers.interpret.fields.errors import (
-    REASONS,
-    SENTINELS,
-    ErrorCounts,
-    may_be_answer,
-    returns_null_word,
-    with_stated_meanings,
-)
-from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
+from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
 from splitbrain.checkers.interpret.stream import LineReader
+from splitbrain.checkers.judge.errors import SENTINELS, ErrorCounts, is_null_word
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED, no_read_succeeded
-from splitbrain.checkers.judge.leniency import NULLS, REVISIONS, unchecked_nulls
+from splitbrain.checkers.judge.leniency import NULLS, REVISIONS
+from splitbrain.checkers.judge.results import acknowledges
 from splitbrain.checkers.judge.strength import NO_READ_COULD_FAIL, LateReads
 from splitbrain.checkers.judge.trials import Trial, require_certainty
-from splitbrain.checkers.judge.usage import unchecked_results
 from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.models.registers import LENIENT_MODELS
@@ -96,7 +89,7 @@ def check_stream(
     role = next((mapped.role for mapped in mapping.sources if mapped.role not in _ROLES), None)
     if role is not None:
         raise HistoryError(f"--field {role} needs the whole history: remove --online")
-    stream = _Stream(source, model, initial, LineReader(source, mapping), is_strict=strict)
+    stream = _Stream(source, model, initial, LineReader(source, mapping))
     for number, line in enumerate(lines, 1):
         try:
             stream.take(number, line)
@@ -128,18 +121,14 @@ class _Stream:
         has_header: whether the stream has a header.
         running: the pending invocation of each process.
         doubts: for a verdict, the message about the first line that could overturn it.
-        read_types: the types of the events of reads, to tell whether any read succeeded.
+        has_tried_read, has_read: whether a read was tried, and whether one succeeded, since the first write.
         written: the key and value of each write in the first `_UNWRITTEN_LINES_MAX` lines.
         unwritten_read: the message about the first read there of a value that no earlier line writes.
         checks_revisions: whether the header names the checker ``revisions``, and the user named no model.
-        revisions: for each key, the highest revision so far.
-        revision_floors: for each process, the highest revision of its key when its pending operation began.
-        result_counts: by name, the writes that returned a value.
-        first_results: by name, the first write whose result is no acknowledgment.
+        acknowledgments: for each name of a write, whether it has returned null, and whether a word such as "OK".
         assumptions: by topic, the first guess that cannot change the verdict.
         reads: the successful reads, by whether they saw a write.
         has_tested_read: whether some read could have failed.
-        first_null, null_count: the reads of null that a lenient model excuses.
     """
 
     source: str
@@ -153,22 +142,17 @@ class _Stream:
     has_writes: bool = False
     running: dict[int | str, Op] = field(default_factory=dict)
     doubts: dict[str, str] = field(default_factory=dict)
-    read_types: set[str] = field(default_factory=set)
+    has_tried_read: bool = False
+    has_read: bool = False
     written: set[tuple[Hashable, Hashable]] = field(default_factory=set)
     unwritten_read: str = ""
     checks_revisions: bool = False
-    revisions: dict[Hashable, int] = field(default_factory=dict)
-    revision_floors: dict[int | str, int] = field(default_factory=dict)
-    result_counts: Counter[str] = field(default_factory=Counter)
-    first_results: dict[str, Op] = field(default_factory=dict)
+    acknowledgments: set[tuple[str, bool]] = field(default_factory=set)
     errors: ErrorCounts = field(default_factory=ErrorCounts)
     assumptions: dict[str, Assumption] = field(default_factory=dict)
-    is_strict: bool = False
     late_reads: LateReads = field(default_factory=LateReads)
     reads: Counter[bool] = field(default_factory=Counter)
     has_tested_read: bool = False
-    first_null: Op | None = None
-    null_count: int = 0
 
     @property
     def has_stopped(self) -> bool:
@@ -189,15 +173,14 @@ class _Stream:
         if type(op.process) is int:
             if self.reader.mapping.has_meanings:
                 (op,) = with_stated_meanings([op], self.reader.mapping)
-            self._count_unchecked(op)
+            self.errors.add(op, self.reader.mapping.ignored)
             self._note_kind(op, number)
             self._note_doubt(op, number)
-            self._note_revision(op, number)
             self._pair(op, number)
             if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
                 op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
             self._note_unwritten_read(op, number)
-            self._count_read(op)
+            self._count_read(op, number)
         if self.check is not None:
             # Earlier lines had times, and this one has none.
             if has_time < self.check.timed:
@@ -234,31 +217,6 @@ class _Stream:
             )
         self.checks_revisions = bool(names)
 
-    def _note_revision(self, op: Op, number: int) -> None:
-        """Doubt a pass if the header asks for a check of revisions, or if one falls and no model is named."""
-        if op.type == "invoke":
-            if self.revisions:
-                self.revision_floors[op.process] = self.revisions.get(freeze(op.key), 0)
-            return
-        floor = self.revision_floors.pop(op.process, 0)
-        if op.revision is None:
-            return
-        key = freeze(op.key)
-        self.revisions[key] = max(self.revisions.get(key, 0), op.revision)
-        has_fallen = op.revision != 0 and op.revision < floor  # an absent key may have the revision 0
-        if self.is_strict and not self.checks_revisions and REVISIONS not in self.reader.mapping.ignored:
-            self.doubts.setdefault(
-                "valid",
-                f"{self.source}: line {number} has a revision, which --strict must check: check the history without "
-                f"--online, or give {assume_option(REVISIONS)}",
-            )
-        elif self.checks_revisions or (has_fallen and self.model is None):
-            self.doubts.setdefault(
-                "valid",
-                f"{self.source}: line {number} has a revision, which could change the verdict: check the history "
-                f"without --online, or give --model {self.model or _DEFAULT_MODEL} to leave revisions unchecked",
-            )
-
     def _note_unwritten_read(self, op: Op, number: int) -> None:
         """Note a read of a value that no earlier line writes. If logs were joined, a later log may write it."""
         if number > _UNWRITTEN_LINES_MAX or self.unwritten_read:
@@ -273,8 +231,8 @@ class _Stream:
                     "may be several logs: check the history without --online, or give --order lines if they are one"
                 )
 
-    def _count_read(self, op: Op) -> None:
-        """Count the reads that saw a write, and those of null that the model excuses."""
+    def _count_read(self, op: Op, number: int) -> None:
+        """Count the reads that saw a write, and doubt those of null that the model excuses."""
         is_lenient = self.model in LENIENT_MODELS
         needs_order = is_lenient or not self.has_tested_read
         is_late = needs_order and bool(self.late_reads.add(op, learns_from_reads=self.initial is None))
@@ -284,9 +242,8 @@ class _Stream:
         self.reads[saw_write] += 1
         if op.value is not None or not is_lenient:
             self.has_tested_read = self.has_tested_read or saw_write or is_late
-        elif (is_late or self.initial is not None) and NULLS not in self.reader.mapping.ignored:
-            self.first_null = self.first_null or op
-            self.null_count += 1
+        elif is_late or self.initial is not None:
+            self._doubt("valid", NULLS, f"line {number} has a {op.f} with the result null")
 
     def _with_strength(self, verdict: Verdict) -> Verdict:
         if verdict.valid != "valid" or not self.reads:
@@ -295,46 +252,53 @@ class _Stream:
         return replace(verdict, reads=ReadCounts(self.reads.total(), self.reads[True]), warnings=warnings)
 
     def _note_kind(self, op: Op, number: int) -> None:
-        """Note whether there are writes. Without a named model, an operation that registers lack raises a doubt."""
-        self.has_writes = self.has_writes or op.f in WRITES
+        """Note the writes and reads. Without a named model, an operation that registers lack raises a doubt."""
+        if op.f in WRITES and not self.has_writes:
+            self.has_writes = True
+            if self.has_read:  # those reads have seen only the initial state
+                self.has_tried_read = self.has_read = False
+        elif op.f in READS:
+            self.has_tried_read = True
+            self.has_read = self.has_read or op.type == "ok"
         if self.model is None and op.f not in _REGISTER_FS and "invalid" not in self.doubts:
             self.doubts["invalid"] = (
                 f"{self.source}: line {number} has the operation {op.f}, which a register lacks: check the history "
                 "without --online"
             )
 
-    def _count_unchecked(self, op: Op) -> None:
-        ignored = self.reader.mapping.ignored
-        if op.error is not None:
-            self.errors.add(op, ignored)
-            if REASONS not in ignored and not self.has_header and may_be_answer(op, needs_hint=False):
-                error = Assumption(f"the error {show(op.error, 60)}", remedy=assume_option(REASONS))
-                self.assumptions.setdefault(REASONS, error)
-        if op.type == "ok" and op.f in WRITES and op.value is not None and "results" not in ignored:
-            self.result_counts[op.f] += 1
-            invocation = self.running.get(op.process, op)
-            if not same(op.value, invocation.value) and not is_acknowledgment(op.value):
-                self.first_results.setdefault(op.f, op)
-
     def _note_doubt(self, op: Op, number: int) -> None:
         """Note a completion that the judge of a whole history would have to check in a second way."""
-        # `part` names what is doubtful, by its word in `NAMED_ASSUMPTIONS`: a write's result, an error that may be an
-        # answer (`REASONS`), or a result that may be a word for null (`SENTINELS`).
-        part = ""
-        if self.model is None and self.first_results.get(op.f) is op:
-            part = "results"
-        elif op.error is not None and not self.has_header and may_be_answer(op):
-            part = REASONS
-        elif not self.has_header and returns_null_word(op):
-            part = SENTINELS
-        if part and part not in self.reader.mapping.ignored:
-            shown = (
-                f"error {show(op.error, 60)}" if part == REASONS else f"result {show(freeze(op.value), 30)}"
+        if op.revision is not None:
+            self._doubt("valid", REVISIONS, f"line {number} has a revision")
+        if op.type != "ok":
+            return
+        if op.f in WRITES and not self._is_acknowledged(op):
+            self._doubt(
+                "valid", "results", f"line {number} has a {op.f} with the result {show(freeze(op.value), 30)}"
             )
-            self.doubts.setdefault(
-                "invalid" if part == SENTINELS else "valid",
-                f"{self.source}: line {number} has a {op.f} with the {shown}, which could change the verdict: "
-                f"check the history without --online, or give {assume_option(part)}",
+        elif op.f in READS and not self.has_header and is_null_word(op.value):
+            self._doubt(
+                "invalid", SENTINELS, f"line {number} has a {op.f} with the result {show(op.value, 30)}"
+            )
+
+    def _is_acknowledged(self, write: Op) -> bool:
+        """Whether the result of a write only says that it succeeded. Null does not, if others say "OK"."""
+        if write.value is not None and same(write.value, self.running.get(write.process, write).value):
+            return True
+        if write.value is not None and not acknowledges(write.value):
+            return False
+        if write.value is None or write.value:
+            self.acknowledgments.add((write.f, write.value is None))
+        return not {(write.f, True), (write.f, False)} <= self.acknowledgments
+
+    def _doubt(self, validity: str, part: str, finding: str) -> None:
+        """Doubt a verdict, unless the user has declared `part`, a word of `NAMED_ASSUMPTIONS`."""
+        is_requested = part == REVISIONS and self.checks_revisions
+        if validity not in self.doubts and (is_requested or part not in self.reader.mapping.ignored):
+            answer = f"--model {self.model or _DEFAULT_MODEL} " if is_requested else ""
+            self.doubts[validity] = (
+                f"{self.source}: {finding}, which could change the verdict: check the history without --online, or "
+                f"give {answer}{assume_option(part)}"
             )
 
     def _pair(self, op: Op, number: int) -> None:
@@ -374,8 +338,6 @@ class _Stream:
         if check.timed and self.before is not None and op.time_ns < self.before.time_ns:
             raise backwards(History((), source=self.source).where(op.index), self.before, op)
         self.before = op
-        if op.f in READS and type(op.process) is int:
-            self.read_types.add(op.type)
         check.add(op)
 
     def _require_register(self) -> None:
@@ -394,6 +356,11 @@ class _Stream:
             )
         check = self.check or self._begin(timed=False)
         verdict = check.verdict()
+        for doubt in (*self.errors.doubts_on_answers(), *self.errors.doubts_on_lost_results()):
+            advice = f"check the history without --online, or {doubt.remedy}"
+            self.doubts.setdefault(
+                "valid", f"{self.source}: {doubt.subject} could change the verdict: {advice}"
+            )
         if verdict.valid in self.doubts:
             raise AmbiguousHistoryError(self.doubts[verdict.valid])
         if verdict.valid == "invalid":
@@ -402,20 +369,14 @@ class _Stream:
         if verdict.valid != "unknown":
             self.reader.check_times()
             self.reader.check_unused_fields()
-        results = [
-            unchecked_results(verdict.model, op, self.result_counts[f])
-            for f, op in sorted(self.first_results.items())
-        ]
-        if self.first_null is not None and verdict.valid == "valid":
-            results.append(unchecked_nulls(verdict.model, self.first_null, self.null_count))
         verdict = replace(
             self._with_strength(verdict), notes=notes_on(self.reader.assumptions(is_in_order=True))
         )
-        verdict = verdict.with_unchecked((*results, *self.errors.parts(verdict.model)))
+        verdict = verdict.with_unchecked(tuple(self.errors.parts(verdict.model)))
         if verdict.valid != "invalid":
             verdict = replace(verdict, notes=(*verdict.notes, *self.errors.notes()))
         # A pass counts only if some operation succeeded and, if there are reads, some read did.
-        if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
+        if verdict.valid == "valid" and check.answers and self.has_tried_read and not self.has_read:
             return replace(verdict, valid="unknown", code="no-success", cause=no_read_succeeded("read"))
         if verdict.valid != "valid" or check.answers:
             return verdict

@@ -21,7 +21,7 @@ from msgspec import structs
 from splitbrain.checkers.compiled.arrays import count_of, first_of_each, indexes_of, take
 from splitbrain.checkers.compiled.events import ENCODED, LIST
 from splitbrain.checkers.history import SCAN, WRITES, History, HistoryError, Op, is_transaction, step_name
-from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.scans import has_integer_keys, listed_items, parse_scan
 from splitbrain.checkers.history.synonyms import REMOVALS, TAKES
@@ -36,10 +36,6 @@ from splitbrain.checkers.verdict.strength import ReadCounts
 NO_READ_COULD_FAIL = (
     "weak pass: no read could have failed, because none saw a recorded write or had to see one; check that updates "
     "succeed, and that clients then read the same keys"
-)
-NO_MONEY_MOVED = (
-    "weak pass: every read of a bank returned the same balances, so no transfer was seen; check that transfers reach "
-    "the database"
 )
 NO_SESSION_ORDER = (
     "weak pass: every session has only one operation, so there was no order to check; give the operations of a client "
@@ -69,8 +65,12 @@ def with_strength(judged: Judgement, history: History) -> Judgement:
     if any(map(_is_about_sessions, judged.verdicts)) and _has_only_single_operations(history):
         warnings.append(NO_SESSION_ORDER)
     elif first.checker == "bank":
-        if _has_constant_reads(history):
-            warnings.append(NO_MONEY_MOVED)
+        from splitbrain.checkers.workloads import bank  # noqa: PLC0415 - only for banks
+
+        if bank.has_constant_reads(
+            call for call in calls_of(history) if (call.f, call.status) == ("read", "ok")
+        ):
+            warnings.append(f"weak pass: {bank.NO_MONEY_MOVED}")
     elif counts.total and not counts.saw_write and _is_unconstrained(history, first):
         warnings.append(NO_READ_COULD_FAIL)
     is_built_in = first.model in MODELS and not isinstance(judged.model, UserModel)
@@ -102,16 +102,6 @@ def _has_only_single_operations(history: History) -> bool:
                 return False
             sessions.add(op.process)
     return len(sessions) > 1
-
-
-def _has_constant_reads(history: History) -> bool:
-    first_results: dict[Hashable, Any] = {}  # by key
-    for op in _client_events(history):
-        if (op.type, op.f) == ("ok", "read") and first_results.setdefault(
-            hashable(op.key), op.value
-        ) != op.value:
-            return False
-    return True
 
 
 def _initial_results(f: str, fs: Collection[str], model: str, initial: Any) -> tuple[Any, ...]:

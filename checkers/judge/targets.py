@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import TYPE_CHECKING, Literal, cast
 
 from msgspec import structs
@@ -15,7 +13,6 @@ from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import (
     DELETE_RANGE,
     READS,
-    SCAN,
     CheckerCall,
     CheckerCallError,
     History,
@@ -24,47 +21,36 @@ from splitbrain.checkers.history import (
     refusal,
     step_name,
 )
-from splitbrain.checkers.history.assumptions import assume_option, option_of
+from splitbrain.checkers.history.assumptions import assume_option
 from splitbrain.checkers.history.calls import FORM_CAVEAT, calls_of
 from splitbrain.checkers.history.initial_rows import InitialRows, with_rows_written
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, as_scans
-from splitbrain.checkers.history.summaries import own_results
-from splitbrain.checkers.history.synonyms import REMOVALS, in_terms_of
+from splitbrain.checkers.history.synonyms import REFUSABLE, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.judge.errors import with_declared_mismatches
 from splitbrain.checkers.judge.initial_objects import by_initial_value
 from splitbrain.checkers.judge.judgement import Judgement
-from splitbrain.checkers.judge.leniency import (
-    REVISIONS,
-    as_rejections,
-    doubtful_flags,
-    excused_parts,
-    flag_message,
-    unchecked_atomicity,
-    unchecked_revisions,
-)
-from splitbrain.checkers.judge.results import possible_refusals, with_plain_results, with_unwrapped_results
+from splitbrain.checkers.judge.leniency import REVISIONS, excused_atomicity, excused_observations
+from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.judge.usage import (
-    assumption_on,
     assumptions_on_nulls,
-    models_checking,
+    doubts_on_successes,
+    ignored_new_values,
+    ignored_parts,
     only_acknowledged,
-    unchecked_new_values,
-    unchecked_parts,
 )
 from splitbrain.checkers.linear import check_linearizable, scans
-from splitbrain.checkers.models import Model, details_of, model_by_name, uses_of
+from splitbrain.checkers.models import Model, model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
-from splitbrain.checkers.models.registers import REPORTING_KV, Register, ReportingKv, StringKv
-from splitbrain.checkers.models.revisions import REVISION_MODELS
+from splitbrain.checkers.models.registers import REPORTING_KV, Register
 from splitbrain.checkers.models.validation import UserModel, terms_of
 from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.history.assumptions import Assumption
+    from splitbrain.checkers.history.assumptions import Doubt
     from splitbrain.checkers.linear.commit_log import LoggedRequest
-    from splitbrain.checkers.verdict.unchecked import Unchecked
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
@@ -86,7 +72,10 @@ class Request:
         is_named: whether the target was named, rather than inferred from the operations.
         log: the committed requests, which settle indeterminate operations.
         recorded: the events of a run before they were interpreted, for user code.
-        is_strict: whether a pass must also hold for the data that its model excuses.
+        is_strict: whether a pass must have no assumption at all.
+        is_run: whether the events are those of a run, which has its own checks of programming and decoding errors.
+        doubts_pass: whether a pass is tried under the stricter meanings.
+        checks_revisions: whether another checker reads the revisions.
     """
 
     model: str | Model | None
@@ -101,6 +90,9 @@ class Request:
     log: Sequence[LoggedRequest] | None = None
     recorded: History | None = None
     is_strict: bool = False
+    is_run: bool = False
+    doubts_pass: bool = True
+    checks_revisions: bool = False
 
     def brief(self) -> Request:
         """Return the request for a trial, of which only the verdict counts."""
@@ -126,7 +118,7 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         return judged
     from splitbrain.checkers.judge.statement_reads import with_statement_rules  # noqa: PLC0415 - few logs need it
 
-    judged = with_statement_rules(judged, history, target)
+    judged = with_statement_rules(judged, history, target, request.budget)
     verdict = judged.verdicts[0]
     if verdict.valid == "invalid" and verdict.checker == "rw-register":
         _expect_comparable_reads(_steps_as_events(history), history)
@@ -137,8 +129,11 @@ def _by_target_alone(history: History, target: str | Model | CheckerCall, reques
     """Do as `by_target`, without the further rules for logs of statements."""
     if request.recorded is not None and is_user_code(target):
         history = request.recorded
+    history = with_declared_mismatches(history)
     if isinstance(target, CheckerCall):
         return _by_checker(history, target, request)
+    if isinstance(target, Register) and target.start is None and isinstance(history.initial, Mapping):
+        history = with_rows_written(history, "write")
     if isinstance(target, str) and isinstance(history.initial, Mapping) and target != "revision-kv":
         uses = uses_of(model_by_name(target)) or {}
         if write := next((f for f in ("write", "put") if f in uses), None):
@@ -187,6 +182,8 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     if isinstance(model, UserModel) and verdict.valid == "valid":
         if not uses:  # it declares nothing, but the check has seen which results its step never read
             uses = dict.fromkeys(model.fs_with_unread_results(), Use.ARGUMENT)
+        if not getattr(model, "as_recorded", False):
+            history = _without_refusals(history)
     elif model.name == REPORTING_KV:
         acknowledged = only_acknowledged(plain)
         uses = {**uses, **dict.fromkeys(acknowledged, Use.ARGUMENT)}
@@ -194,33 +191,21 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     uses_with_ranges = dict(uses)
     if takes_scans:
         uses_with_ranges[DELETE_RANGE] = Use.ARGUMENT
-    unchecked = _unchecked(history, model.name, uses_with_ranges, request)
-    # With unchecked data, the judge tries a model that checks the results instead.
-    if is_built_in and not any(unchecked.values()):
-        _expect_clear_flags(history, model, uses, verdict, request)
-        if verdict.valid == "invalid":
-            _expect_no_refusals(history, model, uses, unchecked, request)
+    unchecked = dict(ignored_parts(history, model.name, uses_with_ranges))
     if verdict.valid != "valid":
-        return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
+        doubts: tuple[Doubt, ...] = ()
+        if is_built_in and verdict.valid == "invalid":
+            doubts = tuple(doubts_on_successes(history, model.name, uses))
+        return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials, doubts=doubts)
 
-    # A pass also says what the model has excused. A strict check first tries to check that too, with these functions.
-    passes_model: Callable[[Model], bool] | None = None
-    passes_history: Callable[[History], bool] | None = None
-    if request.is_strict:
-        passes_model = partial(_passes, plain, request=request)
-        passes_history = partial(_passes, model=model, request=request)
-    for part in list(unchecked):
-        if _are_true_misses(part, history, model, request):
-            del unchecked[part]
+    # A pass also says what the model has excused.
     if model.name == REPORTING_KV:
-        for new_values in unchecked_new_values(history, plain):  # it names the option that checks them
-            unchecked = {part: doubt for part, doubt in unchecked.items() if part.f != "cas"}
-            unchecked[new_values] = None
-    unchecked |= dict.fromkeys(excused_parts(plain, model, passes_model))
+        for new_values, doubt in ignored_new_values(history, plain):  # it names the option that checks them
+            unchecked = {part: other for part, other in unchecked.items() if part.f != "cas"}
+            unchecked[new_values] = doubt
+    unchecked.update(excused_observations(plain, model))
     if not request.is_sequential:
-        unchecked |= dict.fromkeys(unchecked_atomicity(plain, model, passes_history))
-    if not request.is_strict:  # a strict check tries them in `ignored_revisions`
-        unchecked |= dict.fromkeys(_unchecked_scan_revisions(plain, model, request))
+        unchecked.update(excused_atomicity(plain, model))
 
     notes = []
     if scans.has_scans(plain, model) and not request.is_sequential:
@@ -229,149 +214,22 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials).noting(notes)
 
 
-def _passes(history: History, model: Model, request: Request) -> bool:
-    return _by_model(history, model, request.brief()).valid == "valid"
+def _without_refusals(history: History) -> History:
+    """Make the updates that returned false failures. `UserModel` has given them that meaning."""
 
+    def is_refusal(op: Op) -> bool:
+        return op.value is False and op.type == "ok" and op.f in REFUSABLE
 
-def _are_true_misses(part: Unchecked, history: History, model: Model, request: Request) -> bool:
-    """Whether these results only say that removals found nothing, as ``absent=`` does, and a fuller model agrees."""
-    if not request.is_strict or isinstance(model, UserModel):
-        return False
-    if (
-        part.part != "results"
-        or part.f not in REMOVALS
-        or any(op.value is not False for op in own_results(history, part.f))
-    ):
-        return False
-    for name in models_checking(model.name, part.f):
-        with suppress(HistoryError):  # it may not know all the operations
-            trial = by_target(history, name, replace(request.brief(), is_named=True))
-            return trial.verdicts[0].valid == "valid" and all(other.f != part.f for other in trial.unchecked)
-    return False
-
-
-def _expect_clear_flags(
-    history: History, model: Model, uses: Mapping[str, Use], verdict: Verdict, request: Request
-) -> None:
-    """Reject a violation, or a strict pass, that rests on taking a result of null or 0 for a success.
-
-    Raises:
-        AmbiguousHistoryError: the verdict differs if those operations were rejected.
-    """
-    is_pass = verdict.valid == "valid"
-    if verdict.valid == "unknown" or (is_pass and not request.is_strict):
-        return
-    if flags := doubtful_flags(history, uses, needs_contrast=is_pass):
-        rejected = with_plain_results(as_rejections(history, flags), model.name, is_named=request.is_named)
-        other = _by_model(rejected, model, request.brief())
-        if (other.valid == "valid") != is_pass:
-            raise refusal(history, flag_message(flags[0], verdict.valid, other.valid))
-
-
-def _expect_no_refusals(
-    history: History, model: Model, uses: Mapping[str, Use], parts: Iterable[Unchecked], request: Request
-) -> None:
-    """Reject a violation that rests on taking operations for successes whose ignored results may say otherwise.
-
-    Raises:
-        AmbiguousHistoryError: the history is valid if those operations had no effect.
-    """
-    suspects: list[Op] = []
-    options: list[str] = []
-    for part in parts:
-        if part.part == "results" and (found := possible_refusals(history, part.f, uses)):
-            suspects += found
-            options += part.options if part.f == "cas" else ()
-    if not suspects:
-        return
-    failed = {
-        id(op): structs.replace(op, type="fail", error="mismatch" if op.f == "cas" else None)
-        for op in suspects
-    }
-    other = history.with_lines([failed.get(id(op), op) for op in history.lines])
-    if not _passes(with_plain_results(other, model.name, is_named=request.is_named), model, request):
-        return
-    first = suspects[0]
-    by_model = "".join(f"use {option} if a cas returns the value that it found, " for option in options)
-    raise refusal(
-        history,
-        f"the {first.f} at index {first.index} returned {show(freeze(first.value), 40)}, which the model "
-        f"{model.name} ignores. The history is invalid if that means success, but valid if it means a rejection; "
-        f'{by_model}record a rejection with the type "fail", or give {assume_option("results")} if it means success',
+    if not any(map(is_refusal, history.samples)):
+        return history
+    return history.with_lines(
+        [structs.replace(op, type="fail") if is_refusal(op) else op for op in history.lines]
     )
 
 
-def ignored_revisions(
-    history: History, judged: Judgement, calls: Sequence[CheckerCall], request: Request
-) -> Unchecked | None:
-    """Check the revisions that a pass has left out, and describe them unless they pass too."""
-    model = judged.model
-    are_checked = _has_checked_revisions(judged, calls)
-    if REVISIONS in history.ignored or not history.has_revisions():
-        return None
-    history = judged.history or history
-    # No model checks the revision of a scan.
-    if model is not None and scans.has_scans(history, model) and _has_old_scan(history, request):
-        return unchecked_revisions(history, option_of(CheckerCall(REVISIONS)))
-    if are_checked:
-        return None
-
-    # Try them with the model that has revisions, or else with their own checker.
-    target: str | CheckerCall = CheckerCall(REVISIONS)
-    if isinstance(model, Register | ReportingKv | StringKv) and "append" not in history.client_fs():
-        target = "revision-register"
-    trial = replace(request.brief(), is_named=True)
-    if by_target(history, target, trial).verdicts[0].valid == "valid":
-        return None
-    # Reads report the revision of their key in some histories, and that of the store in others. If they pass as the
-    # store's, the target needs to fit only the revisions of the other operations.
-    with_store_reads = CheckerCall(REVISIONS, {"reads": "store"})
-    if by_target(history, with_store_reads, trial).verdicts[0].valid == "valid":
-        lines = [structs.replace(op, revision=None) if op.f in READS else op for op in history.lines]
-        if by_target(history.with_lines(lines), target, trial).verdicts[0].valid != "invalid":
-            return None
-    return unchecked_revisions(history, option_of(target))
-
-
-def _has_checked_revisions(judged: Judgement, calls: Sequence[CheckerCall]) -> bool:
-    """Whether the model or one of the checkers reads revisions. A user's checker is taken to do so."""
-    if judged.model is not None and "revision" in details_of(judged.model):
-        return True
-    for call in calls:
-        if call.name in _CHECKERS_OF_REVISIONS or is_user_code(call):
-            return True
-    for verdict in judged.verdicts:
-        if verdict.model in REVISION_MODELS or verdict.checker in _CHECKERS_OF_REVISIONS:
-            return True
-    return False
-
-
-def _unchecked_scan_revisions(history: History, model: Model, request: Request) -> Iterator[Unchecked]:
-    """Yield the revisions of scans, which no model checks, if the checker of revisions would not pass them."""
-    is_relevant = (
-        request.detail == "all" and REVISIONS not in history.ignored and scans.has_scans(history, model)
-    )
-    if is_relevant and _has_old_scan(history, request):
-        of_scans = history.with_lines([op for op in history.lines if op.f == SCAN])
-        yield unchecked_revisions(of_scans, option_of(CheckerCall(REVISIONS)))
-
-
-def _has_old_scan(history: History, request: Request) -> bool:
-    """Whether scans have revisions, and the checker of revisions does not pass."""
-    return (
-        any(op.f == SCAN and op.revision is not None for op in history.samples)
-        and by_target(history, CheckerCall(REVISIONS), request.brief()).verdicts[0].valid != "valid"
-    )
-
-
-def _unchecked(
-    history: History, name: str, uses: Mapping[str, Use], request: Request
-) -> dict[Unchecked, Assumption | None]:
-    """Return `Judgement.unchecked` for the target of this name."""
-    return {
-        part: None if request.is_named else assumption_on(part, history, name, uses)
-        for part in unchecked_parts(history, name, uses)
-    }
+def checks_revisions(target: str | Model | CheckerCall) -> bool:
+    """Whether it is a checker that reads revisions. A user's checker is taken to do so."""
+    return isinstance(target, CheckerCall) and (target.name in _CHECKERS_OF_REVISIONS or is_user_code(target))
 
 
 def _by_model(history: History, model: Model, request: Request) -> Verdict:
@@ -441,7 +299,7 @@ def _by_checker(history: History, call: CheckerCall, request: Request) -> Judgem
     if uses is None:
         return Judgement([verdict])
     renamed = in_terms_of(history, uses, history.client_fs())
-    return Judgement([verdict], unchecked=_unchecked(renamed, call.name, uses, request))
+    return Judgement([verdict], unchecked=dict(ignored_parts(renamed, call.name, uses)))
 
 
 def _steps_as_events(history: History) -> list[Op]:

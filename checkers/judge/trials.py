@@ -48,14 +48,11 @@ def settle(
         for assumption in assumptions
         if validity in assumption.overturns and not assumption.is_advice
     ]
-    # First, the doubts that cannot be tested, and those that need one agreeing alternative but have none.
     for doubt in doubts:
-        if not doubt.alternatives or (doubt.needs_one and outcomes.all_disagree(doubt.alternatives)):
+        if not doubt.alternatives:
             raise outcomes.disagreement([doubt], promises)
-    # Then the other doubts: each combination of their alternatives must agree, or not apply.
-    for count, (involved, alternative) in enumerate(
-        _combinations([assumption for assumption in doubts if not assumption.needs_one])
-    ):
+    # Each combination of the alternatives must agree, or not apply.
+    for count, (involved, alternative) in enumerate(_combinations(doubts)):
         if count == READINGS_MAX:
             remedies = "; ".join(doubt.remedy for doubt in doubts)
             subjects = ", ".join(doubt.subject for doubt in doubts)
@@ -121,12 +118,6 @@ class _Outcomes:
             except ValueError:  # the events do not pair that way, or do not fit the model
                 self._known[option] = INAPPLICABLE
         return self._known[option]
-
-    def all_disagree(self, alternatives: Sequence[Alternative]) -> bool:
-        """Whether some of the alternatives fit the history, and none of those gives the verdict at hand."""
-        if self._validity in map(self.verdict_under, alternatives):
-            return False
-        return any(self.verdict_under(alternative) != INAPPLICABLE for alternative in alternatives)
 
     def trials(self) -> tuple[Trial, ...]:
         return tuple(map(self._trial_of, self._assumptions))

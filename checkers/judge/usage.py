@@ -1,35 +1,38 @@
-"""Counts the recorded data that a model or checker leaves out.
+"""Finds the arguments and results that a model or checker leaves out.
 
-A named model defines the question, so these counts never change its verdict. If the model was only inferred, data that
-another model would check is also an assumption, and that model is tried.
+Each comes with a `Doubt`, whose other meanings are the models that check it. If there are none, a pass is withheld.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Literal
 
 from splitbrain.checkers.history import WRITES, History, Op
 from splitbrain.checkers.history.assumptions import (
-    EITHER,
+    INVALID,
     VALID,
     Alternative,
     Assumption,
+    Doubt,
+    assume_field,
     assume_option,
-    option_of,
 )
 from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.summaries import answers_of, distinct_values, event_counts, own_results
 from splitbrain.checkers.history.synonyms import synonym_in
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, show
+from splitbrain.checkers.judge.leniency import Excuse
 from splitbrain.checkers.judge.results import (
     KEY_UPDATES,
     REPORTING_SET,
     Evidence,
+    as_rejections,
     evidence_of,
     first_result,
     new_values_as_successes,
-    reports_failure,
-    with_plain_results,
+    possible_rejections,
     with_unwrapped_results,
     written_values,
 )
@@ -54,59 +57,82 @@ _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
 _EXAMPLE_CHARS = 30
 
 
-def unchecked_parts(history: History, name: str, uses: Mapping[str, Use]) -> Iterator[Unchecked]:
+def ignored_parts(history: History, name: str, uses: Mapping[str, Use]) -> Iterator[Excuse]:
     """Yield the arguments and results that carry information, and that the model or checker `name` does not use."""
     if example := ignored_argument(history, uses):
-        options = tuple(map(option_of, _MODELS_WITH_OWNERS if name == "mutex" else ()))
-        yield Unchecked(
-            part="arguments",
-            f=example.f,
-            count=_count_like(history, example),
-            example=show(freeze(example.value), _EXAMPLE_CHARS),
-            index=example.index,
-            options=options,
-        )
+        stricter = [Alternative(target=model) for model in _MODELS_WITH_OWNERS if name == "mutex"]
+        yield _excuse("arguments", example, _count_like(history, example), stricter)
     for f in _fs_with_ignored_results(history, uses):
-        if example := first_result(history, f, uses):
-            yield unchecked_results(name, example, _count_like(history, example), history.client_fs())
+        if example := first_result(history, f):
+            # The other operations do not depend on a scan, which none of those models takes.
+            rewrite = None if history.client_fs().isdisjoint(SCAN_NAMES) else _without_scans
+            meaning = "on a copy of the history without its scans" if rewrite else ""
+            stricter = [
+                Alternative(target=model, meaning=meaning, rewrite=rewrite)
+                for model in models_checking(name, f)
+                if _supports(model, history)
+            ]
+            yield _excuse("results", example, _count_like(history, example), stricter)
 
 
-def unchecked_results(name: str, example: Op, count: int, fs: Collection[str] = ()) -> Unchecked:
-    """Describe the results, of which `example` has one, that the model or checker `name` leaves out.
-
-    `fs` are the operations of the history, which a model must support to be offered.
-    """
-    options = []
-    for model in models_checking(name, example.f):
-        known = uses_of(model_by_name(model)) or {}
-        unknown = [f for f in fs if f not in known and not synonym_in(known, f)]
-        if not unknown:
-            options.append(option_of(model))
-        elif all(f in SCAN_NAMES for f in unknown):  # the other operations do not depend on a scan
-            options.append(f"{option_of(model)} on a copy of the history without its scans")
-    return Unchecked(
-        part="results",
-        f=example.f,
-        count=count,
-        example=show(freeze(example.value), _EXAMPLE_CHARS),
-        index=example.index,
-        options=tuple(options),
+def _excuse(
+    part: Literal["results", "arguments"], example: Op, count: int, stricter: list[Alternative]
+) -> Excuse:
+    shown = show(freeze(example.value), _EXAMPLE_CHARS)
+    options = tuple(f"{one.option} {one.meaning}".strip() for one in stricter)
+    unchecked = Unchecked(
+        part=part, f=example.f, count=count, example=shown, index=example.index, options=options
+    )
+    subject = f"the {part.removesuffix('s')} of each {example.f} (such as {shown} at index {example.index})"
+    remedy = f"declare it irrelevant with {assume_option(part)}, or check it with your own model"
+    return unchecked, Doubt(
+        subject, VALID, tuple(stricter), remedy, "was not checked", topic=f"{part} of {example.f}"
     )
 
 
-def unchecked_new_values(history: History, plain: History) -> Iterator[Unchecked]:
+def _supports(model: str, history: History) -> bool:
+    known = uses_of(model_by_name(model)) or {}
+    return all(f in SCAN_NAMES or synonym_in(known, f) for f in history.client_fs())
+
+
+def _without_scans(history: History) -> History:
+    return history.with_lines([op for op in history.lines if op.f not in SCAN_NAMES])
+
+
+def ignored_new_values(history: History, plain: History) -> Iterator[Excuse]:
     """Yield the results of a cas that were taken for its new value, although they may be a wrong previous one."""
-    if "results" in history.ignored:
-        return
-    if replaced := new_values_as_successes(history, plain):
-        yield Unchecked(
-            part="results",
-            f="cas",
-            count=len(replaced),
-            example=show(freeze(replaced[0].value), _EXAMPLE_CHARS),
-            index=replaced[0].index,
-            options=(assume_option("previous_values"),),
+    if "results" not in history.ignored and (replaced := new_values_as_successes(history, plain)):
+        yield _excuse(
+            "results", replaced[0], len(replaced), [Alternative((assume_field("previous_values"),))]
         )
+
+
+def doubts_on_successes(history: History, name: str, uses: Mapping[str, Use]) -> Iterator[Doubt]:
+    """Yield the doubts about a violation that may rest on results which the model `name` has taken for successes."""
+    remedy = f"give {assume_option('results')} if it means success"
+    if "cas" in _fs_with_ignored_results(history, uses) and models_checking(name, "cas"):
+        if (example := first_result(history, "cas")) and example.value is not None:
+            found = Alternative(
+                target=REPORTING_KV, meaning="if a cas returns a flag, or the value that it found"
+            )
+            yield Doubt(
+                _result_of(example), INVALID, (found,), remedy, "was taken for a success", topic="found"
+            )
+    suspects = possible_rejections(history, uses)
+    if not suspects:
+        return
+    if isinstance(suspects[0].value, dict):
+        remedy = f"name the field with the outcome, as in --field outcome=result.ok, or {remedy}"
+    else:
+        remedy = f'record a rejection as false or as "fail", or {remedy}'
+    rejected = Alternative(meaning="if it means a rejection", rewrite=partial(as_rejections, suspects))
+    yield Doubt(
+        _result_of(suspects[0]), INVALID, (rejected,), remedy, "was taken for a success", topic="rejections"
+    )
+
+
+def _result_of(op: Op) -> str:
+    return f"the result {show(freeze(op.value), _EXAMPLE_CHARS)} of the {op.f} at index {op.index}"
 
 
 def _count_like(history: History, example: Op) -> int:
@@ -144,34 +170,6 @@ def ignored_evidence(history: History, name: str, uses: Mapping[str, Use]) -> Ev
     fs = [f for f in _fs_with_ignored_results(history, uses) if models_checking(name, f)]
     history = with_unwrapped_results(history, fs)
     return max((evidence_of(history, f, uses) for f in fs), default=Evidence.NONE)
-
-
-def assumption_on(part: Unchecked, history: History, name: str, uses: Mapping[str, Use]) -> Assumption | None:
-    """Return the assumption that the inferred target `name` may leave out this part, if that is in doubt."""
-    f = part.f
-    subject = f"the {part.part.removesuffix('s')} of each {f} (such as {part.example} at index {part.index})"
-    history = with_unwrapped_results(history, [f])
-    models: Sequence[str] = _MODELS_WITH_OWNERS if part.part == "arguments" else models_checking(name, f)
-    has_maps = any((op.type, op.f) == ("ok", f) and isinstance(op.value, dict) for op in history.samples)
-    if has_maps and any(reports_failure(op.value) for op in own_results(history, f)):
-        remedy = f"name the field with the outcome, as in --field outcome=result.ok, or give {assume_option('results')}"
-        return Assumption(subject, EITHER, remedy=remedy)
-    if not part.options or (part.part == "results" and not evidence_of(history, f, uses)):
-        return None
-    meaning = ""
-    remedy = f"leave the {part.part} out, with {assume_option(part.part)} or by not recording them"
-    if f == "cas" and models == [REPORTING_KV]:
-        if new_values_as_successes(history, with_plain_results(history, REPORTING_KV, is_named=False)):
-            meaning = "if a cas that succeeds returns its new value"
-            declaration = f"{option_of(REPORTING_KV)} {assume_option('previous_values')}"
-            remedy = f"give {declaration} if a cas returns the previous value, or {remedy}"
-    return Assumption(
-        subject,
-        EITHER if f == "cas" else VALID,  # the result of a cas may say that it failed
-        tuple(Alternative(target=model, meaning=meaning) for model in models),
-        remedy,
-        needs_one=True,
-    )
 
 
 def only_acknowledged(plain: History) -> set[str]:

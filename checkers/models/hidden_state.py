@@ -8,7 +8,8 @@ Theory of operation
 
     A step that rejects the operation both times may still depend on hidden state: the operation's recorded result may
     be wrong for both the current and the initial values. So the operation is also tried with other results, derived
-    from the hidden values (such as a hidden list's length or last element), in the hope that one run accepts it.
+    from the hidden values (such as a hidden list's length or last element), in the hope that one run accepts it. It is
+    also tried with a result that records what the step compares it with, which must be the same in both runs.
 
     The *kind* of a step is the operation's name together with whether the step rejected it. A step's *rank* is its
     position among the sampled steps of its kind, from 0. An *answer* is a made-up `Operation.result`, as opposed to
@@ -23,6 +24,7 @@ from __future__ import annotations
 
 import io
 import pickle
+import re
 import time
 import warnings
 from collections import deque
@@ -262,6 +264,10 @@ def find_impure_step(
         tries_other_results = is_rejected and (
             rank == 0 or (rank < _TRIED_STEPS and time.process_time() < until_s)
         )
+        if tries_other_results and _expected_results(
+            model, snapshot, {}, state, operation
+        ) != _expected_results(model, snapshot, changed_locations, state, operation):
+            return state, operation, tuple(changed_locations)
         for variant in _variants(operation, changed_locations) if tries_other_results else [operation]:
             current_result = try_step(model, state, variant)
             if not _same(
@@ -316,6 +322,29 @@ def _step_with_initial_values(
     finally:
         for name, location in locations.items():
             location.put(current[name])
+
+
+class _Comparisons:
+    """A result that equals nothing, and keeps a text of each value that it is compared with."""
+
+    def __init__(self) -> None:
+        self.values: list[str] = []
+
+    def __eq__(self, other: object) -> bool:
+        self.values.append(re.sub(" at 0x[0-9a-f]+", "", repr(other)))
+        return False
+
+    def __hash__(self) -> int:
+        return id(self)
+
+
+def _expected_results(
+    model: Any, snapshot: Snapshot, reset: Mapping[str, Location], state: State, operation: Operation
+) -> list[str]:
+    """Return what a step compares its result with, while the locations `reset` have their initial values."""
+    result = _Comparisons()
+    _step_with_initial_values(model, snapshot, reset, state, with_result(operation, result))
+    return result.values
 
 
 def _same(one: State | Inconsistent, other: State | Inconsistent) -> bool:

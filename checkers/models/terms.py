@@ -125,11 +125,10 @@ class Observer:
         """Note the string in an attribute if the model treats it differently from meaningless ones."""
         outcome = self._outcome(state, operation)
         meaningless = self._outcome(state, replace(operation, **{attribute: _MEANINGLESS}))
-        if outcome == meaningless:
+        if type(outcome) is type(meaningless) and outcome == meaningless:
             return
-        is_only_stored = (
-            self._outcome(state, replace(operation, **{attribute: 2 * _MEANINGLESS})) != meaningless
-        )
+        other = self._outcome(state, replace(operation, **{attribute: 2 * _MEANINGLESS}))
+        is_only_stored = type(other) is not type(meaningless) or other != meaningless
         if not is_only_stored:
             self._words.add(getattr(operation, attribute).removeprefix(":"))
 

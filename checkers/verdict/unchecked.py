@@ -17,7 +17,7 @@ class Unchecked:
     """One part of the operations of one name, which the check left out.
 
     Attributes:
-        part: what was left out. ``reasons`` are the errors of reads that may mean a lost key.
+        part: what was left out. ``reasons`` are the errors that may mean a lost key or a mismatch.
             ``errors`` are programming and decoding errors, which ``--assume harmless-errors`` covers too.
             ``atomicity`` is whether each scan read its keys at one moment.
         f: the name of the operations.
@@ -45,14 +45,19 @@ class Unchecked:
         nouns = {"errors": "programming or decoding error", "reasons": "error", "nulls": "result"}
         amount = counted(self.count, nouns.get(self.part, self.part.removesuffix("s")))
         opening = f"the check ignored {amount} of {self.f} (such as {self.example} at index {self.index})"
-        if self.part == "errors" and RECORDER_ERROR in self.example:
-            return f"{opening}; correct the call to the recorder"
-        if self.part == "errors":
-            declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
-            return (
-                f"{opening}, which may hide a lost or damaged value; fix the client, "
-                f"{declare}or declare it irrelevant with {assume_option('reasons')}"
-            )
-        risk = ", which may mean a lost key" if self.part in {"reasons", "nulls"} else ""
-        remedy = " or ".join(self.options) or "your own model"
-        return f"{opening}{risk}; check that with {remedy}, or declare it irrelevant with {assume_option(self.part)}"
+        risk = ""
+        if self.part == "errors" and RECORDER_ERROR not in self.example:
+            risk = ", which may hide a lost or damaged value"
+        elif self.part in {"reasons", "nulls"} and self.f != "cas":
+            risk = ", which may mean a lost key"
+        return f"{opening}{risk}; {self.remedy()}"
+
+    def remedy(self) -> str:
+        """Say how to check or dismiss it."""
+        if self.part != "errors":
+            checks = " or ".join(self.options) or "your own model"
+            return f"check that with {checks}, or declare it irrelevant with {assume_option(self.part)}"
+        if RECORDER_ERROR in self.example:
+            return "correct the call to the recorder"
+        declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
+        return f"fix the client, {declare}or declare it irrelevant with {assume_option('reasons')}"

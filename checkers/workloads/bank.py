@@ -11,11 +11,14 @@ Rules
     4. If the option `total` is not given, the expected total is the sum of the history's initial balances. If the
        history has none either, reads with different sums are invalid, and reads that all sum to `USUAL_TOTAL` are
        valid. If all reads agree on another sum, the verdict is ``unknown``.
+    5. If the reads never change, although the acknowledged transfers must have changed a balance between two of them,
+       the verdict is ``unknown``: a store that drops every transfer keeps its total too.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Any
 
 from splitbrain.checkers.history import History
@@ -27,6 +30,10 @@ from splitbrain.checkers.workloads.findings import Findings, format_values, upda
 NAME = "bank"
 #: The total of Jepsen's bank test.
 USUAL_TOTAL = 100
+NO_MONEY_MOVED = (
+    "every read of a bank returned the same balances, so no transfer was seen; check that transfers reach "
+    "the database"
+)
 
 
 def check_bank(
@@ -68,10 +75,72 @@ def check_bank(
             findings.add(name, call.complete.index, message, proof=updates_behind(call, calls))
     if "negative-value" in findings.examples:
         notes.append("if balances may be negative, pass --checker bank:negative=true")
-    keys = {hashable(call.key) for call in calls}
-    return findings.verdict(
-        NAME, len(calls), len(keys), cause, notes, code="ambiguous-history" if reads else "nothing-to-check"
-    )
+    code = "ambiguous-history" if reads else "nothing-to-check"
+    banks: dict[Hashable, list[Call]] = defaultdict(list)
+    for call in calls:
+        banks[hashable(call.key)].append(call)
+    if not cause and has_constant_reads(reads):
+        if any(_must_have_changed(bank, _parse_balances(history.initial)) for bank in banks.values()):
+            code, cause = "nothing-to-check", NO_MONEY_MOVED
+    return findings.verdict(NAME, len(calls), len(banks), cause, notes, code=code)
+
+
+def has_constant_reads(reads: Iterable[Call]) -> bool:
+    """Whether all these reads of each bank have the same result."""
+    results: dict[Hashable, Any] = {}
+    return all(results.setdefault(hashable(call.key), call.result) == call.result for call in reads)
+
+
+def _must_have_changed(bank: Sequence[Call], initial: dict[str, Any] | None) -> bool:
+    """Whether the transfers of one bank rule out that some read still has the first balances (rule 5)."""
+    reads = [call for call in bank if call.f == "read" and call.status == "ok"]
+    if not reads:
+        return False
+    first = min(reads, key=lambda call: call.ret or 0)
+    began, ended = first.call, first.ret or 0
+    if initial and initial == _balances_read(first):
+        began = ended = -1
+    events: list[tuple[int, bool, Call]] = []  # the position, whether it is a completion, and the call
+    for call in bank:
+        if call.status != "fail" and (call.ret is None or call.ret > began):
+            events.append((call.call, False, call))
+            if call.ret is not None:
+                events.append((call.ret, True, call))
+
+    # Each balance has changed by an amount between these bounds. An invoked transfer may count, and one that ran wholly
+    # between the two reads must.
+    lowest: dict[Hashable, Amount] = defaultdict(int)
+    highest: dict[Hashable, Amount] = defaultdict(int)
+    pending: dict[int, list[dict[Hashable, Amount]]] = {}  # for each running read, its own copy of the bounds
+    for _position, is_completion, call in sorted(events, key=lambda event: event[0]):
+        if call.f == "read" and not is_completion and call.status == "ok":
+            pending[call.call] = [lowest.copy(), highest.copy()]
+        elif call.f == "read" and is_completion:
+            low, high = pending.pop(call.call)
+            if any(low[account] > 0 or high[account] < 0 for account in low.keys() | high.keys()):
+                return True
+        elif call.f == "transfer" and not is_completion:
+            for account, change in _changes(call):
+                for low, high in ([lowest, highest], *pending.values()):
+                    (high if change > 0 else low)[account] += change
+        elif call.f == "transfer" and call.call > ended:
+            for account, change in _changes(call):
+                (lowest if change > 0 else highest)[account] += change
+    return False
+
+
+def _changes(transfer: Call) -> list[tuple[Hashable, Amount]]:
+    """Return how a transfer changes each account. One of an unknown form is taken to move money of its own."""
+    parts = transfer.argument
+    if isinstance(parts, dict):
+        named = {str(name).removeprefix(":"): value for name, value in parts.items()}
+        parts = [named.get("from"), named.get("to"), named.get("amount")]
+    if not isinstance(parts, list | tuple) or len(parts) != 3 or None in parts or not is_amount(parts[2]):
+        return [(transfer.span, 1)]
+    payer, payee, amount = parts
+    if payer == payee:
+        return []
+    return [(hashable(payer), -exact(amount)), (hashable(payee), exact(amount))]
 
 
 def _parse_balances(value: Any) -> dict[str, Any] | None:

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
 from splitbrain.checkers.check import call_of, check
 from splitbrain.checkers.history import READS, SCAN, OpType, is_transaction
-from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.history.synonyms import BEGIN, COMMIT
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
 from splitbrain.checkers.interpret.files import parse_history
@@ -279,14 +278,8 @@ class Recorder:
         return parse_history(self._file.contents(), "jsonl", str(self.path))
 
     def check(self, *, budget: Budget | None = None) -> Verdict:
-        """Return the verdict on the operations so far, as `splitbrain.check` does with `strict=True`.
-
-        Scans that are not declared atomic are checked key by key, with a note, unless there are transactions.
-        """
-        history = self.history()
-        if ATOMIC not in history.ignored and history.client_fs().isdisjoint((BEGIN, "txn")):
-            history.ignored |= {NON_ATOMIC}
-        return check(history, self._model, checkers=self._checkers, budget=budget, strict=True)
+        """Return the verdict on the operations so far, as `splitbrain.check` does with `strict=True`."""
+        return check(self.history(), self._model, checkers=self._checkers, budget=budget, strict=True)
 
     def assert_valid(self, *, budget: Budget | None = None) -> None:
         """Unless the history is valid, write its page beside it, and raise `AssertionError` with the report."""

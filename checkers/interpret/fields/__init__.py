@@ -64,6 +64,7 @@ DECLARABLE = (
     "results",
     "arguments",
     "reasons",
+    "bare_mismatches",
     "sentinels",
     "nulls",
     "revisions",

@@ -770,9 +770,7 @@ class _Fields(FieldTable):
             # A read would show a lost update. Without one, these results are all that could be checked.
             has_reads = any(events[position].f in READS for position in self.ok_positions())
             subject = self.subject(name, positions[0])
-            self.assumptions.append(
-                Assumption(subject, () if has_reads else VALID, remedy=remedy, is_about_results=True)
-            )
+            self.assumptions.append(Assumption(subject, () if has_reads else VALID, remedy=remedy))
 
     def _repeats_a_key(self, positions: Sequence[int]) -> bool:
         if len({hashable(self.events[position].key) for position in positions}) < len(positions):

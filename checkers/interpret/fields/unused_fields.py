@@ -130,7 +130,6 @@ class UnusedFields(FieldTable):
             overturns,
             by_fields(mappings),
             remedy,
-            is_about_results=self._repeats_results(name),
         )
 
     def _on_constant(self, name: str) -> Assumption:
@@ -172,15 +171,6 @@ class UnusedFields(FieldTable):
         """Whether the column has a value for each event of a client that has this type."""
         return all(
             column[at] is not None for at in self.client_positions if self.events[at].type == event_type
-        )
-
-    def _repeats_results(self, name: str) -> bool:
-        """Whether the field's values were all taken as results, and none of them suggests a failure."""
-        return all(
-            value is None
-            or (same(value, op.value) and value is not False and not suggests_failure(word(value)))
-            for op, value in zip(self.events, self.columns[name], strict=True)
-            if op.type == "ok"
         )
 
     def _as_condition(self, name: str) -> Assumption | None:

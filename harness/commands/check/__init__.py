@@ -59,7 +59,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--strict",
         action="store_true",
         help="exit with 254 instead of passing a history that has unchecked data, programming or decoding errors, "
-        "failed reads that may mean a lost key, or any other assumption; use it in CI",
+        "failed reads that may mean a lost key, or any other assumption",
     )
     add_reading_options(parser)
     add(

@@ -33,7 +33,7 @@ from splitbrain.harness.definition.config.obstacles import Obstacle
 from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.drivers import declarations, member_methods
 from splitbrain.harness.definition.drivers.base import ClientOptions, Driver, Outcome, Service
-from splitbrain.harness.definition.drivers.capabilities import TOTAL_OUTAGES, capability
+from splitbrain.harness.definition.drivers.capabilities import TOTAL_OUTAGES, capability, has_built_in_base
 from splitbrain.harness.definition.drivers.client_paths import client_command_of, locate
 from splitbrain.harness.definition.drivers.contract import (
     OPERATIONS,
@@ -325,6 +325,7 @@ class ExternalDriver(Driver):
         self.sweep_workloads = declarations.sweep_workloads(system, self.contracts)
         self.reuses_versions = declarations.guarantee(system, "reuses_versions")
         self.atomic_scans = declarations.atomic_scans(system)
+        self.has_known_errors = has_built_in_base(system)
         self.survives = declarations.survives(system)
         self.persists_data = declarations.guarantee(system, "persists_data")
         self.serves_with_majority = declarations.guarantee(system, "serves_with_majority")

@@ -369,7 +369,9 @@ class Driver(ABC):
         node_count: the number of nodes that it must have; 0 for any.
         payload_bytes_max: the most payload data under one key; 0 if the system takes no payloads.
         option_values, survives, persists_data, serves_with_majority: as in `System`; sweeps on real servers use them.
-        is_eventually_consistent, sweep_workloads, reuses_versions, atomic_scans: as in `System`.
+        is_eventually_consistent, sweep_workloads, reuses_versions: as in `System`.
+        atomic_scans: likewise; None if the adapter has neither promised nor denied it.
+        has_known_errors: whether its client is ours, so that no error stands for an absent key or a mismatch.
         election_s: without an adapter, its longest election timeout; None unless any healthy majority must serve.
         why_no_election_s: the reason for None, in words that follow "because".
         pages_scans: whether the workload's option `paged_scans` applies to it, and then waives `atomic_scans`.
@@ -397,7 +399,9 @@ class Driver(ABC):
     option_values: Mapping[str, Sequence[Any]] = {}
     survives: Sequence[str] = ()
     persists_data = serves_with_majority = survives_total_outage = True
-    is_eventually_consistent = reuses_versions = atomic_scans = pages_scans = False
+    is_eventually_consistent = reuses_versions = pages_scans = False
+    atomic_scans: bool | None = False
+    has_known_errors = True
     sweep_workloads: Sequence[str] = ()
     election_s: float | None = None
     why_no_election_s = "the system holds no elections"

@@ -254,6 +254,11 @@ def _built_in_base(system: System, member: str) -> str:
     return next(bases).__name__
 
 
+def has_built_in_base(system: System) -> bool:
+    """Whether the adapter is a built-in one, or a subclass of one."""
+    return any(map(_is_built_in, type(system).__mro__))
+
+
 def _is_built_in(klass: type) -> bool:
     """Whether a class is one of the adapters that come with splitbrain. `System` itself is none."""
     return klass.__module__.startswith(f"{adapters.__name__}.")

@@ -16,7 +16,7 @@ from splitbrain.harness.definition.config.system_profiles import (
     SystemProfile,
 )
 from splitbrain.harness.definition.drivers import payloads
-from splitbrain.harness.definition.drivers.capabilities import declared
+from splitbrain.harness.definition.drivers.capabilities import declared, has_built_in_base
 from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.definition.drivers.options import options_of, sets_attribute, with_options
 from splitbrain.harness.errors import ConfigError
@@ -87,9 +87,14 @@ def guarantee(system: System, name: str) -> bool:
     return is_given
 
 
-def atomic_scans(system: System) -> bool:
-    """Return whether a scan reads all its keys at one moment."""
-    return guarantee(system, "atomic_scans") and bool(declared(system, "atomic_scans"))
+def atomic_scans(system: System) -> bool | None:
+    """Return whether a scan is a snapshot; None if the adapter leaves that open."""
+    if guarantee(system, "atomic_scans") and declared(system, "atomic_scans"):
+        return True
+    is_denied = not system.atomic_scans and (
+        sets_attribute(system, "atomic_scans") or has_built_in_base(system)
+    )
+    return False if is_denied else None
 
 
 def option_values(system: System) -> Mapping[str, Sequence[Any]]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.checkers.history import CheckerCall
-from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.history.assumptions import assume_field, assume_option
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.models import Model, Register, model_by_name
 from splitbrain.harness.definition import workloads
@@ -57,8 +57,21 @@ class Components:
     @property
     def header_fields(self) -> tuple[str, ...]:
         """The declarations for the history's header, so that `check` repeats the run's verdict."""
-        is_atomic = isinstance(self.model, Register) and self.model.atomic_scans
-        return tuple(dict.fromkeys((*self.config.fields, *(["assume=atomic-scans"] if is_atomic else []))))
+        is_atomic = self.model.atomic_scans if isinstance(self.model, Register) else None
+        of_scans = () if is_atomic is None else (assume_field(ATOMIC if is_atomic else NON_ATOMIC),)
+        return tuple(dict.fromkeys((*self.config.fields, *of_scans)))
+
+    @property
+    def declarations(self) -> tuple[str, ...]:
+        """The values of ``--field`` for the checks: the user's, and what the run itself settles."""
+        fields = list(self.config.fields)
+        if self.config.strict:
+            return tuple(fields)
+        if self.system.has_known_errors:
+            fields.append(assume_field("reasons"))
+        if any(call.name == REVISIONS.name for call in self.checkers):  # so the model need not try them
+            fields.append(assume_field("revisions"))
+        return tuple(fields)
 
     @property
     def keeps_writes(self) -> bool:
@@ -135,9 +148,9 @@ def _with_atomicity(
             )
         is_promised = ATOMIC in assumed or not (settings["paged_scans"] or config.payload_bytes)
         settings = settings | {"paged_scans": not is_promised}
-    return replace(
-        model, atomic_scans=ATOMIC in assumed or (is_promised and NON_ATOMIC not in assumed)
-    ), settings
+    if not assumed.isdisjoint((ATOMIC, NON_ATOMIC)):
+        is_promised = ATOMIC in assumed
+    return replace(model, atomic_scans=is_promised), settings
 
 
 def _reject_unsound_operations(config: Config, system: Driver, settings: dict[str, Any]) -> None:

@@ -18,8 +18,8 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from splitbrain.checkers import Op
-from splitbrain.checkers.interpret.fields.errors import REASONS
-from splitbrain.checkers.interpret.fields.program_errors import is_decoding_error, wording_of
+from splitbrain.checkers.judge.errors import REASONS
+from splitbrain.checkers.judge.program_errors import is_decoding_error, wording_of
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.config.declarations import declared_mapping

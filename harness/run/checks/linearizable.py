@@ -22,6 +22,8 @@ from splitbrain.checkers.history import (
     CheckerCall,
     paired_places,
 )
+from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
@@ -92,7 +94,14 @@ def brief(verdict: Verdict) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(mask, lines)))
 
 
-def judge_run(
+def in_terms_of_runs(question: str) -> str:
+    """Spell the declarations in a question of the judge as a run takes them."""
+    for option, is_atomic in ((assume_option(ATOMIC), True), (assume_option(NON_ATOMIC), False)):
+        question = question.replace(option, f"{option} (in an adapter, `atomic_scans = {is_atomic}`)")
+    return question.replace("--assume ", "--field assume=")
+
+
+def judge_run(  # noqa: PLR0913 - all but two are keyword-only
     ops: Sequence[Op],
     target: Model | CheckerCall,
     *,
@@ -102,8 +111,11 @@ def judge_run(
     log: Sequence[LoggedRequest] | None = None,
     strict: bool = False,
     fields: Sequence[str] = (),
+    doubts_pass: bool = False,
 ) -> tuple[Verdict, History | None]:
     """Return the verdict, and the history as the model saw it. An ambiguous history is ``unknown``, and gives None.
+
+    With `doubts_pass`, a pass must hold under the stricter meanings too. A search for violations does not need that.
 
     Raises:
         HistoryError: the history is malformed, or does not fit the model.
@@ -120,6 +132,8 @@ def judge_run(
             confirm=confirm,
             log=log,
             strict=strict,
+            is_run=True,
+            doubts_pass=doubts_pass,
         )
     except AmbiguousHistoryError as error:
         count = sum(op.type == "invoke" and type(op.process) is int for op in ops)
@@ -130,7 +144,7 @@ def judge_run(
             checker=checker,
             model=name,
             operations=count,
-            cause=str(error),
+            cause=in_terms_of_runs(str(error)),
         ), None
     return judged.verdict(history), judged.history
 
@@ -154,7 +168,9 @@ def check_model(
         HistoryError: the history does not fit the model, and `of_user` says that a user's test recorded it.
     """
     try:
-        verdict, history = judge_run(ops, model, confirm=confirm, strict=strict, fields=fields)
+        verdict, history = judge_run(
+            ops, model, confirm=confirm, strict=strict, fields=fields, doubts_pass=True
+        )
     except HistoryError as error:
         if of_user:
             raise

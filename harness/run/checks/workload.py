@@ -16,7 +16,6 @@ from splitbrain.checkers import Model, Op
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.plugins.user_checker import is_malfunction, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
-from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.plan.components import Components
 from splitbrain.harness.run.checks.base import Check, merged, unexamined
@@ -44,11 +43,12 @@ def check_workload(
 ) -> tuple[Check, ...]:
     """Check the history against the workload's model and checkers. One that raises does not stop the others."""
     config = components.config
+    fields = components.declarations
     load_end = load_end_of(ops, config, final_index)
     checks = []
     if components.model is not None:
         checks += guarded(
-            "linearizable", partial(_check_model, ops, components.model, config, confirm, load_end)
+            "linearizable", partial(_check_model, ops, components.model, components, confirm, load_end)
         )
     for call in components.checkers:
         if call.name in components.requested:  # by the workload or the user
@@ -57,12 +57,12 @@ def check_workload(
                 call,
                 confirm=confirm,
                 strict=config.strict,
-                fields=config.fields,
+                fields=fields,
                 final_index=load_end.first_index,
             )
             checks.append(check)
         elif any(op.revision is not None for op in ops):  # the only unrequested checker is `revisions`
-            check = check_with(ops, call, confirm=confirm, fields=config.fields)
+            check = check_with(ops, call, confirm=confirm, fields=fields)
             # Nobody asked for this check, so drop its text if it passed, or if an earlier check has found a violation.
             if check.valid == "valid" or merged(checks) == "invalid":
                 check = replace(check, lines=(), brief=())
@@ -71,15 +71,15 @@ def check_workload(
 
 
 def _check_model(
-    ops: Sequence[Op], model: Model, config: Config, confirm: ConfirmationScope, load_end: LoadEnd
+    ops: Sequence[Op], model: Model, components: Components, confirm: ConfirmationScope, load_end: LoadEnd
 ) -> list[Check]:
     check = check_model(
         ops,
         model,
         confirm=confirm,
         load_end_ns=load_end.time_ns,
-        strict=config.strict,
-        fields=config.fields,
+        strict=components.config.strict,
+        fields=components.declarations,
         time_limit_ns=load_end.time_limit_ns,
     )
     return [_with_refusals(check, ops)]
@@ -121,7 +121,7 @@ def check_with(
     if final_index is None:
         final_index = len(ops)
     try:
-        verdict, _ = judge_run(ops, call, confirm=confirm, strict=strict, fields=fields)
+        verdict, _ = judge_run(ops, call, confirm=confirm, strict=strict, fields=fields, doubts_pass=True)
         if is_own(call.name):  # the user's own checker
             check = check_of_verdict(ops, call.name, _completed_user_verdict(ops, call, verdict))
             if is_malfunction(verdict):

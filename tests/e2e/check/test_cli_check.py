@@ -464,12 +464,10 @@ def test_a_read_of_nothing_that_was_passed_over(cli, tmp_path):
     file = tmp_path / "history.txt"
     file.write_text("0\t:invoke\t:write\t3\n0\t:ok\t:write\t3\n1\t:invoke\t:read\tnil\n1\t:ok\t:read\tnil\n")
     code, _, err = cli("check", file)
-    assert (code, "invalid with --model etcd-register" in err, "or --model register" in err) == (
-        254,
-        True,
-        True,
-    )
-    assert cli("check", file, "--model", "register").returncode == 0
+    assert code == 254
+    assert "invalid with --model etcd-register" in err
+    assert cli("check", file, "--model", "register").returncode == 254
+    assert cli("check", file, "--assume", "harmless-nulls").returncode == 0
     assert cli("check", file, "--model", "etcd-register").returncode == 1
 
 

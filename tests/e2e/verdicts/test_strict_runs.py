@@ -38,8 +38,7 @@ async def loses_a_row(sim):
 @pytest.mark.parametrize(
     ("settings", "verdict"),
     [
-        ({}, "valid"),
-        ({"strict": True}, "unknown"),
+        ({}, "unknown"),
         ({"strict": True, "fields": ["ignore=reasons"]}, "valid"),
         ({"fields": ["absent=KeyError*"]}, "invalid"),
     ],

@@ -84,11 +84,6 @@ def test_a_conditional_write_that_timed_out_may_have_happened(tmp_path):
     assert splitbrain.check(saved(tmp_path, [put("a"), timeout, get("b")])).valid == "invalid"
 
 
-def test_a_failure_that_any_operation_has_says_nothing_about_a_condition(tmp_path):
-    records = [put("a", type="fail"), {"f": "setnx", "value": "b", "type": "fail"}, put("c"), get("c")]
-    assert splitbrain.check(saved(tmp_path, records)).valid == "valid"
-
-
 def test_user_code_gets_conditional_writes_as_recorded(tmp_path):
     names = set()
 

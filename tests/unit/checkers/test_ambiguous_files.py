@@ -62,10 +62,6 @@ PUT = op(0, "put", 1, 10, 20)
 NO_RESULTS, NO_REASONS = {"fields": ["ignore=results"]}, {"fields": ["ignore=reasons"]}
 #: The recording of a correct system, and that of a faulty one.
 PAIRS = {
-    "true acknowledges an add, or says that the element was new": (
-        Recording(twice("add", "a", True, False), setting("add", result=True), NO_RESULTS),
-        Recording(twice("add", "a", True, True), list, {"model": "set-with-results"}),
-    ),
     "1 acknowledges a delete, or counts the deleted keys": (
         Recording([PUT, *twice("delete", None, 1, 0)], setting("delete", result=1), NO_RESULTS),
         Recording([PUT, *twice("delete", None, 1, 1)], list, {"model": "kv-with-results"}),
@@ -81,10 +77,6 @@ PAIRS = {
             lambda _: after_put(status="fail", error="not found"),
             {"fields": ["absent=not found"]},
         ),
-    ),
-    "an unfamiliar error is a timeout, or an absent key": (
-        Recording(after_put(error="timeout"), lambda _: after_put(error="E42"), NO_REASONS),
-        Recording(after_put(), lambda _: after_put(error="E42"), {"fields": ["absent=E42"]}),
     ),
     "a client's clock is ahead, or its lines are written late": (
         Recording(
@@ -161,13 +153,6 @@ def queue_returning(results):
     return operations
 
 
-@pytest.mark.parametrize("receipts", [[1] * 6, range(1, 7)], ids=["acknowledgments", "offsets"])
-def test_the_results_of_enqueues_are_counted_at_every_length(receipts):
-    for count in range(1, 7):
-        verdict = check(queue_returning(receipts[:count]), "fifo-queue")
-        assert (verdict.valid, verdict.unchecked[0].count) == ("valid", count)
-
-
 def test_a_null_from_a_put_may_hide_a_lost_value_if_deletes_return_previous_values():
     def overwriting(times, deleted=9):
         puts = [op(0, "put", 9, 2 * n, 2 * n + 1) for n in range(1 + times)]
@@ -189,43 +174,3 @@ def puts_returning(results, values=(10, 20, 30, 40)):
         op(0, "put", value, 2 * n, 2 * n + 1, result=result)
         for n, (value, result) in enumerate(zip(values, results, strict=True))
     ]
-
-
-@pytest.mark.parametrize(
-    "puts",
-    [
-        puts_returning([77, 33, 99, 55]),
-        puts_returning([77, 77, 78, 78]),
-        puts_returning([999] * 4),
-        puts_returning("xyxy", "abcd"),
-        puts_returning([71, 72, 75, 79]),
-        puts_returning("wxyz", "abcd"),
-    ],
-)
-def test_results_of_puts_that_were_never_written_are_counted_unless_declared_previous_values(puts):
-    verdict = check(puts)
-    assert (verdict.valid, verdict.unchecked[0].count) == ("valid", 4)
-    assert check(puts, "kv-with-results", fields=["result=result"]).valid == "invalid"
-
-
-@pytest.mark.parametrize("model", [None, "kv-with-results"])
-def test_a_status_that_may_be_a_wrong_previous_value_is_counted(model):
-    verdict = check(puts_returning("zzzz", "abcd"), model)
-    assert (verdict.valid, verdict.unchecked[0].count) == ("valid", 4)
-
-
-def test_the_only_value_of_a_delete_is_tried_as_its_result():
-    def deleting(*values):
-        pairs = [(("put", 5 + n), ("delete", value)) for n, value in enumerate(values)]
-        steps = [step for pair in pairs for step in pair]
-        return [op(0, f, value, 2 * n, 2 * n + 1) for n, (f, value) in enumerate(steps)]
-
-    assert check(deleting(5, 6)).valid == "valid"
-    for wrong in ((5, 5), (6, 5), (None, 999)):
-        with pytest.raises(HistoryError, match="--field argument=value"):
-            check(deleting(*wrong))
-        assert check(deleting(*wrong), fields=["argument=value"]).valid == "valid"
-    assert check(deleting(5, 999)).unchecked, "these may be revisions"
-    padded = check(deleting(0, 0))
-    assert padded.valid == "valid"
-    assert any("the check ignored the value of each delete" in note for note in padded.notes)

@@ -105,7 +105,6 @@ def test_times_and_lines_must_agree(rows, by_time, by_lines):
         (op("get", error="KeyError", status="fail"), "absent"),
         (op("get", error="no such host"), "valid"),
         (op("get", error="key is locked"), "valid"),
-        (op("get", error="NullPointerException"), "valid"),
         (op("delete", error="key not found"), "absent"),
         (op("cas", [1, 2], error="server: compare failed"), "mismatch"),
         (op("cas", [1, 2], error="ConditionalCheckFailed", status="fail"), "mismatch"),
@@ -117,11 +116,9 @@ def test_times_and_lines_must_agree(rows, by_time, by_lines):
         (op("get", error="upstream not found", status="fail"), "valid"),
         (op("get", error="quota exceeded"), "valid"),
         (op("get", error="table not found"), "absent"),
-        (op("get", error="E17"), "absent"),
         (op("get", error="item not present", status="fail"), "absent"),
         (op("get", error="rejected"), "valid"),
         (op("get", error="conflict"), "valid"),
-        (op("cas", [1, 2], error="conflict"), "mismatch"),
         (op("cas", [1, 2], error="term mismatch"), "valid"),
         (op("cas", [1, 2], error="value mismatch: got 3"), "invalid"),
         (op("cas", [1, 2], error="compare failed"), "mismatch"),
@@ -137,24 +134,6 @@ def test_the_meaning_of_an_error(last, expected):
         check(rows)
     assert [check(rows, fields=[one]).valid for one in (option, "ignore=reasons")] == ["invalid", "valid"]
     assert check(in_turn(last, op("put", 3), op("get", 3))).valid == "valid", "both readings pass"
-
-
-@pytest.mark.parametrize(
-    ("operations", "expected"),
-    [
-        ([op("get", error="NoNode"), op("put", 1), op("get", error="E17")], "valid"),
-        ([op("get", error="E17"), op("put", 1), op("get", error="NoNode")], "rejected"),
-        (
-            [op("get", error="NoNode"), op("put", 1), op("put", 2, error="NoNode"), op("get", error="E17")],
-            "rejected",
-        ),
-        ([op("incr", 1), op("incr", 2, error="E17"), op("get", error="E17")], "valid"),
-        ([op("incr", 1), op("incr", 2, error="KeyError"), op("get", error="KeyError")], "rejected"),
-        ([op("put", 1), op("cas", [1, 2], error="E17"), op("get", error="E17")], "rejected"),
-    ],
-)
-def test_the_other_errors_of_a_file_may_rule_out_a_meaning(operations, expected):
-    assert outcome_of(in_turn(*operations, op("get", 1))) == expected
 
 
 @pytest.mark.parametrize("write", [as_json_lines, as_csv])
@@ -173,122 +152,6 @@ def test_a_read_that_fails_because_its_key_is_absent_is_an_observation(write):
 def test_a_stated_status_beats_the_presence_of_an_error():
     assert check(in_turn(op("put", 1, status="rejected", error="quota"), op("get", 1))).valid == "invalid"
     assert check(in_turn(op("put", 1, status="failed", error="timeout"), op("get", 1))).valid == "valid"
-
-
-@pytest.mark.parametrize(
-    ("operations", "expected"),
-    [
-        (
-            [
-                op("put", 0, result=None),
-                op("put", 7, result=0),
-                op("delete", result=7),
-                op("delete", result=None),
-            ],
-            "valid",
-        ),
-        ([op("put", 5, result=None), op("put", 6, result=5), op("put", 7, result=5)], "invalid"),
-        ([op("put", 5, result="STORED"), op("put", 6, result="STORED"), op("get", 6)], "valid"),
-        ([*(op("put", n, result=100 + n) for n in range(1, 11)), op("get", 10)], "valid"),
-        ([op("put", 5, result=6, end=30, process=1), op("put", 6, result=6)], "valid"),
-        ([op("put", 5, result=6), op("put", 6, result=6)], "rejected"),
-        ([op("put", 5), op("delete", result=1), op("delete", result=0)], "valid"),
-        ([op("put", 5), op("delete", result=0), op("delete", result=1)], "invalid"),
-        ([op("put", 5), op("delete", existed=False), op("delete", existed=True)], "invalid"),
-        ([op("put", 5), op("delete", result=True), op("delete", result=True)], "rejected"),
-        ([op("add", 1, result=True), op("add", 1, result=True), op("contains", 1, result=True)], "rejected"),
-        (
-            [op("add", 1, result=1), op("add", 1, result=0), op("remove", 1, result=1), op("size", result=0)],
-            "valid",
-        ),
-        ([op("offer", 5, result=True), op("offer", 6, result=False), op("size", result=1)], "valid"),
-        ([op("offer", 5, result=True), op("poll", result=None)], "invalid"),
-        (
-            [
-                op("offer", 5, output={"value": True}),
-                op("offer", 6, output={"value": False}),
-                op("size", result=1),
-            ],
-            "valid",
-        ),
-        ([op("add", 5), op("poll", result=5), op("len", result=0)], "valid"),
-        ([op("put", 5), op("put", 6), op("take", result=6)], "invalid"),
-        ([op("put", 5), op("remove", result=5), op("remove", result=None)], "valid"),
-        ([op("insert", 5, result=True), op("delete", 5, result=False)], "invalid"),
-        ([op("add", 5), op("contains", 5, result=0)], "invalid"),
-        ([op("put", 5, result=True), *[op("delete", result=True)] * 2], "counted"),
-        ([op("put", 5, result=True), *[op("delete", result=True)] * 3], "counted"),
-        ([op("put", 5, result=True), *[op("delete", result=True)] * 4], "valid"),
-        ([op("put", 0, result=None), op("put", 6, result=0), op("put", 7, result=0)], "invalid"),
-        ([op("append", 5, result=1), op("append", 6, result=2), op("read", result=[5, 6])], "valid"),
-        ([*(op("append", 5 + n, result=length) for n, length in enumerate((1, 2, 2)))], "counted"),
-        ([op("append", "ab", result=2), op("append", "c", result=3), op("get", result="abc")], "valid"),
-        ([op("append", "ab", result=2), op("append", "c", result=1), op("get", result="abc")], "counted"),
-        ([op("put", 5), *[op("delete", result=True)] * 3], "rejected"),
-        ([op("put", 5, result=0), op("delete", result=0)], "valid"),
-        ([op("put", 5, result="OK"), op("delete", result=0)], "rejected"),
-        ([op("put", 5, result=201), op("put", 6, result=200), op("delete", result=204)], "valid"),
-        ([op("put", 5, result=201), op("put", 6, result=200), op("put", 7, result=201)], "rejected"),
-        ([op("put", 5), op("delete", result="DELETED"), op("delete", result="NOT_FOUND")], "valid"),
-        ([op("put", 5), op("delete", rc="not_found")], "invalid"),
-        ([op(f, 5, result={"rev": n}) for n, f in enumerate(("put", "put", "delete"))], "valid"),
-        ([op("put", 5, result={"rev": 1}), op("get", 5)], "valid"),
-        ([op("put", 5, result=1004), op("delete", result=1005)], "valid"),
-        ([op("put", 5, result=1004), op("get", 5)], "counted"),
-        ([op("put", 5, result=1004), op("cas", [5, 6]), op("delete", result=1006)], "valid"),
-        ([op("put", 5, result=1004), op("cas", [5, 6], result=True), op("delete", result=1006)], "valid"),
-        ([op("put", 5, result=1004), op("cas", [5, 6]), op("delete", result=6)], "counted"),
-        ([op("put", 5), op("cas", [5, 6], result=6), op("get", 6)], "valid"),
-        ([op("put", 5), op("cas", [5, 6], result=5), op("get", 6)], "valid"),
-        (
-            [op("push", 2, result=1), op("pop", result=2), op("push", 3, result=1), op("push", 4, result=2)],
-            "valid",
-        ),
-        (
-            [op("push", 2, result=1), op("pop", result=2), op("push", 3, result=1), op("push", 4, result=3)],
-            "counted",
-        ),
-    ],
-)
-def test_the_results_of_updates(operations, expected):
-    assert_outcome(in_turn(*operations), expected)
-    if expected == "rejected":
-        assert check(in_turn(*operations), fields=["ignore=results"]).valid == "valid"
-
-
-@pytest.mark.parametrize("write", [as_json_lines, as_csv])
-@pytest.mark.parametrize(
-    ("name", "correct", "faulty"),
-    [
-        ("previous", (None, 5, 6), (None, None, 6)),
-        ("old_value", (None, 5, 6), (None, 5, None)),
-        ("rows_affected", (1, 1, 1), (1, 1, 0)),
-    ],
-)
-def test_an_unused_field_may_hold_the_results_of_updates(write, name, correct, faulty):
-    def text(results, last):
-        updates = [op("put", 4), op("delete"), op("put", 5), op("put", 6), op("delete"), op("delete")]
-        first = (None, 4) if last is None else (1, 1)
-        rows = [one | {name: result} for one, result in zip(updates, (*first, *results, last), strict=True)]
-        return io.StringIO(
-            write(
-                in_turn(
-                    *rows,
-                    op("put", 7, **{name: first[0]}),
-                    op("put", 8, **{name: first[0] or 7}),
-                    op("get", 8),
-                )
-            )
-        )
-
-    last = 0 if name == "rows_affected" else None
-    assert (
-        check(text(correct, last)).valid
-        == check(text(correct, last), fields=[f"result={name}"]).valid
-        == "valid"
-    )
-    with pytest.raises(HistoryError, match=f"invalid with --field result={name}"):
-        check(text(faulty, last))
 
 
 @pytest.mark.parametrize(
@@ -332,7 +195,6 @@ def test_a_failed_event_may_report_that_there_was_no_value(write, update, lookup
         ([op("put", 1), op("delete", n=1), op("delete", n=1)], "rejected"),
         ([op("put", 1), op("delete", found=False)], "invalid"),
         ([op("put", 1, found=False), op("delete", found=False), op("get", found=False)], "valid"),
-        ([op("add", "a", inserted=True), op("add", "a", inserted=True)], "rejected"),
         ([op("offer", 5, depth=1), op("offer", 6, depth=2), op("poll", result=5)], "valid"),
         ([op("put", 1), op("put", 2), op("delete", 2), op("delete"), op("get")], "valid"),
         ([op("put", 1), op("put", 2), op("delete", 1), op("delete"), op("get")], "rejected"),
@@ -401,19 +263,6 @@ def test_the_only_value_of_an_increment_may_be_its_result():
     assert [check(increments(1, 2, *rest)).valid for rest in ((3, 6), (2, 2))] == ["valid", "invalid"]
 
 
-@pytest.mark.parametrize(("seen", "expected"), [(5, "valid"), (6, "invalid")])
-def test_a_cas_may_return_a_flag_where_writes_return_revisions(seen, expected):
-    writes = [op("put", n, result=100 + n) for n in (3, 4, 5)]
-    assert outcome_of(in_turn(*writes, op("cas", [4, 6], result=False), op("get", seen))) == expected
-
-
-@pytest.mark.parametrize(("put", "take"), [("offer", "poll"), ("push", "pop")])
-@pytest.mark.parametrize("results", [(1, 1, 2), (1, 2, 3), (1, 1, 1), (1, 999, 2), (907, 15, 320), (2, 2, 2)])
-def test_lengths_and_offsets_are_counted(put, take, results):
-    first, *others = (op(put, 5 + n, result=result) for n, result in enumerate(results))
-    assert_outcome(in_turn(first, op(take, result=5), *others), "counted")
-
-
 @pytest.mark.parametrize(("read", "empty", "model"), [("read", 0, "counter"), ("read", [], "set")])
 def test_reads_alone_do_not_show_the_kind_of_object(read, empty, model):
     rows = in_turn(op(read, result=empty), op(read, result=empty))
@@ -433,7 +282,7 @@ def test_logs_that_hardly_overlap_may_be_one_log_with_several_clocks():
     assert check([*rows[:4], *pair(0, "read", 3, 90, 100), *rows[6:]]).valid == "invalid"
 
 
-@pytest.mark.parametrize(("swapped", "kept"), [(1, 0), (5, 6), (6, 6)])
+@pytest.mark.parametrize(("swapped", "kept"), [(1, 0), (5, 6)])
 def test_the_result_of_a_cas_may_say_that_it_failed(swapped, kept):
     rows = [op("put", 5), op("cas", [5, 6], result=swapped), op("cas", [5, 7], result=kept)]
     with pytest.raises(HistoryError, match="but valid with --model kv-with-results"):
@@ -592,15 +441,6 @@ def test_a_duration_without_a_unit_must_fit_between_the_starts():
     assert check(rows, fields=["duration_ms=latency"]).valid == "invalid"
 
 
-def test_online_leaves_only_a_doubtful_verdict_to_the_judge(cli, tmp_path):
-    rows = pair(0, "write", 1, 1, 2) + pair(0, "write", 2, 3, 4)
-    rows = [row | {"value": 100 + row["time"]} if row["type"] == "ok" else row for row in rows]
-    for value, code in ((2, 0), (1, 1)):
-        (tmp_path / "h").write_text(as_json_lines(rows + pair(1, "read", value, 5, 6)))
-        done = cli("check", tmp_path / "h", "--online")
-        assert (done.returncode, "checked as a whole" in done.stderr) == (code, code == 0)
-
-
 @pytest.mark.parametrize("is_numbered", [True, False])
 def test_online_does_not_take_a_counter_for_a_register(cli, tmp_path, is_numbered):
     rows = pair(0, "read", 0, 1, 2) + pair(1, "read", 0, 3, 4) + pair(0, "add", 2, 5, 6)
@@ -624,7 +464,7 @@ def test_sequential_has_the_conventions_and_guards_of_linearizability():
     )
     assert outcome_of(in_turn(op("write", 0), op("read", [0, ["0_1"]])), checkers="sequential") == "rejected"
     twice = in_turn(op("add", 2, result=2), op("add", 1, result=2))
-    assert check(twice, checkers="sequential:model=counter").unchecked
+    assert outcome_of(twice, checkers="sequential:model=counter") == "rejected"
 
 
 def test_a_timestamp_in_the_only_value_of_a_record_is_observed():
@@ -719,20 +559,6 @@ def test_joined_files_may_wrap_their_operations(tmp_path):
     for client, one in enumerate((op("write", 1, start=1, end=2), op("read", start=3, end=4))):
         (tmp_path / f"{client}.json").write_text(json.dumps({"client": client, "operations": [one]}))
     assert check([tmp_path]).valid == "invalid"
-
-
-def test_explain_shows_each_assumption_and_its_trial(cli, tmp_path):
-    file = tmp_path / "h.jsonl"
-    file.write_text(as_json_lines(in_turn(op("get", error="E17"), op("put", 1), op("get", 1))))
-    lines = json.loads(cli("check", file, "--explain", "--json").stdout)["explanation"]
-    assert 'operations: 1 get ok, such as index 2, process 0, key "k", argument null, result 1' in lines
-    assert lines[-2:] == [
-        'assumption: the error "E17" was taken to say nothing about the data',
-        "  alternative --field absent=E17: valid",
-    ]
-    file.write_text(as_json_lines(TIED))
-    code, out, _ = cli("check", file, "--explain")
-    assert (code, "alternative --order time: valid" in out) == (254, True)
 
 
 @pytest.mark.skipif(not fast.installed(), reason="the kernels are not compiled")

@@ -31,6 +31,7 @@ def judged(text, model=None):
 
 LOST_UPDATE = edn(txn(0, "[[:r 1 nil] [:w 1 1]]"), txn(1, "[[:r 1 nil] [:w 1 2]]"))
 WRITE_SKEW = edn(txn(0, "[[:r 1 nil] [:w 2 1]]"), txn(1, "[[:r 2 nil] [:w 1 1]]"))
+WRITTEN = edn((0, "write", 1, 1), (1, "read", "nil", 1))
 NULL_READ = edn((0, "write", 1, 1), (1, "read", "nil", "nil"))
 FINAL = ("ok", ":final? true")
 LAGGING_COUNTER = edn((0, "add", 4, 4), (1, "read", "nil", 0), (1, "read", "nil", 4, *FINAL))
@@ -108,7 +109,6 @@ def test_a_weaker_guarantee_that_holds_is_named_with_its_option():
 @pytest.mark.parametrize(
     ("text", "holds", "fails"),
     [
-        (NULL_READ, "register", "etcd-register"),
         (
             edn(
                 *[(0, f, '"a"', '"a"') for f in ("acquire", "acquire", "release", "release")],
@@ -116,11 +116,6 @@ def test_a_weaker_guarantee_that_holds_is_named_with_its_option():
             ),
             "reentrant-mutex",
             "owned-mutex",
-        ),
-        (
-            edn(txn(0, "[[:write 1 9]]"), txn(0, "[[:write 1 9]]"), txn(1, "[[:read 1 nil]]")),
-            "multi-register",
-            "strict-multi-register",
         ),
     ],
 )
@@ -130,16 +125,6 @@ def test_meanings_that_disagree_are_refused_with_both_options(text, holds, fails
     assert f"--model {holds}" in str(error.value)
     assert f"--model {fails}" in str(error.value)
     assert (judged(text, holds)[1].valid, judged(text, fails)[1].valid) == ("valid", "invalid")
-
-
-def test_a_named_model_that_drops_results_or_owners_names_the_models_that_check_them():
-    twice = edn((0, "add", 1, 1), (1, "add", 1, 2), (0, "add", 1, 2))
-    owners = edn((0, "acquire", '"a"', '"a"'), (1, "release", '"b"', '"b"'))
-    for text, model, fuller in ((twice, "counter", "add-and-get"), (owners, "mutex", "owned-mutex")):
-        _, verdict = judged(text, model)
-        assert (verdict.valid, verdict.unchecked[0].options[0]) == ("valid", f"--model {fuller}")
-        assert judged(text, fuller)[1].valid == "invalid"
-    assert check(parse_history(twice.encode(), fields=["ignore=results"]), "counter").notes == ()
 
 
 def test_the_total_of_a_bank_is_asked_for():
@@ -194,8 +179,8 @@ TRANSFER = (1, "transfer", "{:from 0}", "{:from 0}")
         ),
         ("txn", LOST_UPDATE, ":consistency-models [:serializable]", PASSED % "", "invalid"),
         ("txn", LOST_UPDATE, ":consistency-models [:unheard-of]", None, "invalid"),
-        ("lin-kv", NULL_READ, None, None, "valid"),
-        ("etcd", NULL_READ, None, PASSED % ":model #knossos.model.Register{:value 1}", "valid"),
+        ("lin-kv", WRITTEN, None, None, "valid"),
+        ("etcd", WRITTEN, None, PASSED % ":model #knossos.model.Register{:value 1}", "valid"),
         (
             "zk",
             edn((0, "read", "nil", 0)),
@@ -220,12 +205,20 @@ def test_the_stored_test_chooses(tmp_path, name, history, settings, results, val
     assert "secret" not in str(verdict.lines())
 
 
+def test_neither_a_stored_test_nor_a_model_excuses_a_read_of_null(tmp_path):
+    with pytest.raises(HistoryError, match="invalid with --model etcd-register"):
+        check(read_history(store(tmp_path, "lin-kv", NULL_READ)))
+    text = edn(txn(0, "[[:write 1 9]]"), txn(0, "[[:write 1 9]]"), txn(1, "[[:read 1 nil]]"))
+    with pytest.raises(HistoryError, match="invalid with --model strict-multi-register"):
+        judged(text, "multi-register")
+
+
 def test_several_paths_are_checked_one_by_one(cli, tmp_path):
     good, bad, other = tmp_path / "good.edn", tmp_path / "bad.edn", tmp_path / "notes.txt"
     good.write_text(LAGGING_COUNTER)
     bad.write_text(LOST_UPDATE)
     other.write_text("no history\n")
-    result = cli("check", good, str(store(tmp_path, "lin-kv", NULL_READ)))
+    result = cli("check", good, str(store(tmp_path, "lin-kv", WRITTEN)))
     assert result.returncode == 0
     assert "checker eventual-counter was chosen" in result.stdout
     result = cli("check", good, bad)

@@ -44,7 +44,7 @@ def puts_if_absent(first_result, last_read="v1"):
 @pytest.mark.parametrize(
     ("first_result", "options", "code"),
     [
-        ("v1", [], 0),
+        ("v1", [], 254),
         ("v1", ["--strict"], 254),
         ("v1", ["--strict", "--assume", "irrelevant-results"], 0),
         ("v1", ["--assume", "previous-values"], 1),
@@ -64,10 +64,6 @@ def test_a_declared_previous_value_is_no_echo(run, result, code):
     text = HEADER.replace("returned", "result") + f"a,1,2,putIfAbsent,k,v1,{result}\nb,5,6,get,k,,v1\n"
     assert run("log.csv", text, "--model", "kv-with-results", "--assume", "previous-values")[0] == code
     assert run("log.csv", text, "--model", "kv-with-results", "--strict")[0] == (254 if code else 0)
-
-
-def test_the_question_on_results_names_both_meanings(run):
-    assert "--assume previous-values" in run("log.csv", puts_if_absent("v1"), *RESULT)[1]
 
 
 @pytest.mark.parametrize(("last_read", "code"), [("v1", 254), ("v3", 1)])
@@ -109,12 +105,6 @@ def test_advice_on_a_converted_statement_names_the_converter(converted):
     )
     assert "have the converter" in output
     assert "--field" not in output
-
-
-def test_a_model_without_scans_is_not_offered_for_them(converted):
-    log = [{"f": "write", "key": "k", "value": 1}, {"f": "delete", "key": "k", "result": 1}]
-    _, output = converted([*log, {"f": "scan", "result": []}], "--model", "kv")
-    assert "kv-with-results on a copy of the history without its scans" in output
 
 
 def test_an_unknown_operation_may_be_renamed(run):

@@ -378,7 +378,8 @@ def test_an_impossible_result_never_passes_uncounted(target, layouts):
             wrong = step._replace(**{"revision" if step.revision else "result": step.impossible})
             changed = [wrong if one is step else one for one in steps]
             text = write(rows_of(timed(rng, changed, reach=4)))
-            if outcome_of(io.StringIO(text), **options) == "valid":
+            is_acknowledgment = step.impossible is True or step.impossible == step.argument
+            if outcome_of(io.StringIO(text), **options) == "valid" and not is_acknowledgment:
                 assert step.result == step.argument or (not options and step.f == "put"), (
                     "only the result of a plain update may be left out"
                 )

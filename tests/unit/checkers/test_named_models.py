@@ -1,21 +1,17 @@
-"""A named model defines the question. What it leaves out is counted, and `--strict` rejects that."""
+"""What a named model leaves out is asked about, unless it is declared or another model checks it."""
 
 from __future__ import annotations
 
 import io
-import json
 import pickle
 import random
-from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from splitbrain import History, HistoryError, Inconsistent, check, read_history, write_history
 from splitbrain.checkers import parse_history
-from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
-from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.judge.stream import check_stream
 from tests.support.history_files import LAYOUTS, Timed, as_edn, as_json_lines, outcome_of
@@ -39,10 +35,6 @@ def recorded(operations, model="kv", **header):
 
 def online(file, **options):
     return check_stream(file, "h", is_finite=True, **options)
-
-
-def counts(verdict):
-    return {(part.part, part.f): part.count for part in verdict.unchecked}
 
 
 def correct_operations(rng, model, length):
@@ -84,26 +76,18 @@ RESULTS = {
 @pytest.mark.parametrize("seeds", cases([1, 30], default=[1]))
 @pytest.mark.parametrize("results", RESULTS)
 @pytest.mark.parametrize("model", ["etcd-register", "kv", "set", "counter", "fifo-queue", "mutex"])
-def test_a_correct_history_is_valid_at_every_length_whatever_its_updates_return(model, results, seeds):
+def test_a_correct_history_is_never_invalid_whatever_its_updates_return(model, results, seeds):
     for seed, length in ((seed, length) for seed in range(seeds) for length in (1, 2, 3, 4, 7, 40)):
         rng = random.Random(f"{model} {results} {seed} {length}")
-        operations, returned, informative = [], Counter(), set()
-        for turn, (f, argument, checked) in enumerate(correct_operations(rng, model, length)):
-            result = RESULTS[results](rng, turn) if checked is ... else checked
-            operations.append((f, argument, result))
-            if checked is ... and result is not None:
-                returned[f] += 1
-                if (model == "set" or f == "delete") if result is True else result != argument:
-                    informative.add(f)
-        expected = {("results", f): returned[f] for f in informative}
+        operations = [
+            (f, argument, RESULTS[results](rng, turn) if checked is ... else checked)
+            for turn, (f, argument, checked) in enumerate(correct_operations(rng, model, length))
+        ]
         in_memory = list(parse_history(recorded(operations).read()).lines)
-        for verdict in (
-            check(recorded(operations, model)),
-            check(events(*operations), model),
-            check(in_memory, model),
-        ):
-            assert (verdict.valid, counts(verdict)) == ("valid", expected), (seed, length)
-        assert outcome_of(recorded(operations, model), strict=True) == ("rejected" if expected else "valid")
+        outcome = outcome_of(recorded(operations, model))
+        assert outcome in (["valid"] if results == "true" else ["valid", "rejected"]), (seed, length)
+        assert outcome_of(events(*operations), model) == outcome, (seed, length)
+        assert outcome_of(in_memory, model) == outcome, (seed, length)
         assert check(recorded(operations, model, fields=["ignore=results"]), strict=True).valid == "valid"
 
 
@@ -119,21 +103,18 @@ def test_the_layout_does_not_matter(layout, results):
             )
             for n, (f, argument, result) in enumerate(correct_operations(rng, "kv", length), 1)
         ]
-        assert check(io.StringIO(write(rows_of(operations))), "kv").valid == "valid", length
-
-
-def test_increments_may_return_their_amount_under_a_named_model():
-    rows = [{"f": "incr", "value": 1, "result": 1, "start": n, "end": n + 1} for n in (1, 3)]
-    assert [outcome_of(rows, model) for model in ("counter", "add-and-get")] == ["valid", "invalid"]
-    assert outcome_of(rows, "counter", strict=True) == "rejected"
+        assert (
+            check(io.StringIO(write(rows_of(operations))), "kv", fields=["assume=irrelevant-results"]).valid
+            == "valid"
+        ), length
 
 
 @pytest.mark.parametrize(
     ("results", "expected"),
     [
-        ((101, 102, 1, 0), "valid"),
+        ((101, 102, 1, 0), "rejected"),
         ((101, 102, 1, 1), "invalid"),
-        ((None, 5, 103, 104), "valid"),
+        ((None, 5, 103, 104), "rejected"),
         ((None, 5, 104, 103), "invalid"),
         ((999, 5, 1, 0), "invalid"),
         ((False, False, 1, 0), "invalid"),
@@ -141,40 +122,12 @@ def test_increments_may_return_their_amount_under_a_named_model():
 )
 def test_one_kind_of_update_may_return_revisions_while_another_is_checked(results, expected):
     operations = zip(("put", "put", "delete", "delete"), (5, 6, None, None), results, strict=True)
-    assert check(recorded(operations, "kv-with-results")).valid == expected
+    assert outcome_of(recorded(operations, "kv-with-results")) == expected
 
 
 REVISIONS = [("put", 1, 2), ("put", 2, 3), ("get", None, 2)]
 STORED = [("put", 1, None), ("get", None, 1)]
 LOST = [*STORED, ("get", None, None, "KeyError: 'k'")]
-
-
-@pytest.mark.parametrize("mode", [[], ["--online"]])
-def test_the_command_reports_counts_and_strict_rejects_them(cli, tmp_path, mode):
-    file = tmp_path / "h.jsonl"
-    file.write_bytes(recorded(REVISIONS).read())
-    done = cli("check", file, "--json", *mode)
-    assert (done.returncode, "2 results of put" in done.stderr, "as a whole" in done.stderr) == (
-        0,
-        True,
-        False,
-    )
-    assert json.loads(done.stdout)["unchecked"] == [
-        {
-            "part": "results",
-            "f": "put",
-            "count": 2,
-            "example": "2",
-            "index": 1,
-            "options": ["--model kv-with-results"],
-        }
-    ]
-    refused = cli("check", file, "--strict", *mode)
-    assert (refused.returncode, "--assume irrelevant-results" in refused.stderr) == (254, True)
-    for option in ("--assume=irrelevant-results", "--field=ignore=results"):
-        assert cli("check", file, "--strict", option, *mode).returncode == 0
-    file.write_bytes(recorded([*REVISIONS, ("get", None, 1)]).read())
-    assert cli("check", file, "--strict", *mode).returncode == 1
 
 
 @pytest.mark.parametrize("judge", [check, online])
@@ -186,13 +139,11 @@ def test_the_command_reports_counts_and_strict_rejects_them(cli, tmp_path, mode)
         ("key 'limit' is missing", "key * is missing"),
     ],
 )
-def test_a_read_that_may_have_lost_its_key_is_counted(judge, error, pattern):
+def test_a_read_that_may_have_lost_its_key_is_asked_about(judge, error, pattern):
     operations = [*STORED, *[("get", None, None, error)] * 2]
-    verdict = judge(recorded(operations))
-    assert (verdict.valid, counts(verdict)) == ("valid", {("reasons", "get"): 2})
-    assert f"absent={pattern}" in verdict.unchecked[0].options[0]
-    with pytest.raises(HistoryError, match="lost key"):
-        judge(recorded(operations), strict=True)
+    with pytest.raises(HistoryError, match="--assume harmless-errors") as asked:
+        judge(recorded(operations))
+    assert judge is online or f"absent={pattern}" in str(asked.value)
     assert judge(recorded(operations), fields=[f"absent={pattern}"]).valid == "invalid"
     assert judge(recorded(operations, fields=[f"absent={pattern}"])).valid == "invalid"
     assert judge(recorded(operations, fields=["ignore=reasons"]), strict=True).valid == "valid"
@@ -204,11 +155,6 @@ def test_a_read_that_may_have_lost_its_key_is_counted(judge, error, pattern):
 )
 def test_other_errors_pass_a_strict_check(judge, error):
     assert judge(recorded([*STORED, ("get", None, None, error)]), strict=True).valid == "valid"
-
-
-def test_a_lost_key_is_counted_if_the_model_lets_null_match_any_value():
-    (part,) = check(io.StringIO(as_edn(events(*LOST))), "cas-register").unchecked
-    assert part.options == ("--field 'absent=KeyError*' --model etcd-register",)
 
 
 @pytest.mark.parametrize("judge", [check, online])
@@ -277,7 +223,7 @@ def test_declarations_apply_to_histories_in_memory():
         assert check(given, "kv", fields=["ignore=reasons"], strict=True).valid == "valid"
 
 
-def test_results_that_a_users_model_never_reads_are_counted():
+def test_results_that_a_users_model_never_reads_are_asked_about():
     class Cell:
         name = "cell"
 
@@ -289,16 +235,9 @@ def test_results_that_a_users_model_never_reads_are_counted():
                 return operation.argument
             return state if operation.result == state else Inconsistent("another value")
 
-    assert counts(check(recorded(REVISIONS), Cell())) == {("results", "put"): 2}
+    with pytest.raises(HistoryError, match="the result of each put"):
+        check(recorded(REVISIONS), Cell())
     assert check(recorded([("put", 1, "OK"), ("get", None, 1)]), Cell(), strict=True).valid == "valid"
-
-
-@pytest.mark.skipif(not fast.installed(), reason="the kernels are not compiled")
-@pytest.mark.parametrize("model", ["etcd-register", None])
-def test_revisions_are_counted_without_decoding_the_history(model, monkeypatch):
-    file = recorded([*(("write", n, n + 1) for n in range(200)), ("read", None, 199)], model)
-    monkeypatch.setattr(Events, "__iter__", None)
-    assert counts(check(file)) == {("results", "write"): 200}
 
 
 def test_an_initial_value_that_is_written_later_is_suggested(cli, tmp_path):

@@ -120,7 +120,7 @@ def test_the_revisions_checker_of_a_header_is_not_skipped():
     rows = untimed(in_turn(update("write", 5), update("write", 6), read(6)))
     rows = [header, *(row | {"revision": 3} if row["type"] == "ok" else row for row in rows)]
     assert_agreement(rows)
-    assert online(rows, model="etcd-register") == "valid"
+    assert online(rows, model="etcd-register", fields=["assume=irrelevant-revisions"]) == "valid"
 
 
 def test_a_pipe_needs_an_option_to_reject_a_value_that_a_later_log_may_write():

@@ -160,10 +160,7 @@ def answers_to(log, layout, **options):
 )
 def test_a_condition_that_the_log_omits_may_explain_a_count_of_0(layout, statements):
     log = [*SETUP, *statements, *txn(select(1, 10))]
-    verdict = verdict_of(log, layout)
-    assert verdict.valid == "valid"
-    assert "invalid with --assume exact-counts" in str(verdict.notes)
-    assert answers_to(log, layout, strict=True) == {"exact-counts": "invalid", "hidden-conditions": "valid"}
+    assert answers_to(log, layout) == {"exact-counts": "invalid", "hidden-conditions": "valid"}
 
 
 @pytest.mark.parametrize("cells", [{"rows": 0}, {"result": False}, {"result": 0}])
@@ -202,10 +199,7 @@ def test_no_condition_explains_a_count_of_1(layout):
 )
 def test_an_update_may_create_its_row(layout, log):
     log = [*log, select(1, 11)]
-    verdict = verdict_of(log, layout, initial={})
-    assert verdict.valid == "valid"
-    assert "the count of rows of the update" in str(verdict.notes)
-    assert answers_to(log, layout, initial={}, strict=True)["exact-counts"] == "invalid"
+    assert answers_to(log, layout, initial={})["exact-counts"] == "invalid"
 
 
 @pytest.mark.parametrize("missed", [txn(op("update", 9, 90, rows=0)), txn(op("update", 1, 10, rows=0))])
@@ -236,8 +230,6 @@ def test_the_counts_of_queries_must_agree_with_their_results(layout, position):
     "log",
     [
         txn(op("update", 1, 11, rows=1)),  # the row is older than the log
-        [*SETUP, *txn(op("delete", 1, result=True), op("delete", 1, result=True))],
-        [*SETUP, *txn(op("insert", 1, 11))],
         [*SETUP, op("begin", value="read committed"), op("commit")],
     ],
 )

@@ -165,10 +165,8 @@ def test_a_strict_check_passes_scans_that_are_valid_as_atomic_ones(model: str | 
 
 
 def test_a_torn_scan_needs_a_declaration() -> None:
-    verdict = check(torn())
-    assert (verdict.valid, [part.part for part in verdict.unchecked]) == ("valid", ["atomicity"])
     with pytest.raises(AmbiguousHistoryError, match="--assume atomic-scans"):
-        check(torn(), "kv", strict=True)
+        check(torn(), "kv")
     assert check(torn(), "kv", strict=True, fields=[NON_ATOMIC]).valid == "valid"
     assert check(torn(), fields=[ATOMIC]).anomaly_names == (TORN_SCAN,)
     assert check(torn(), checkers="sequential").valid == "invalid"
@@ -210,11 +208,9 @@ def test_the_revision_of_a_scan_is_checked() -> None:
 
     for model in (None, "revision-register", "revision-kv"):
         assert check(history(4), model, strict=True, fields=[ATOMIC]).valid == "valid"
-        verdict = check(history(3), model, fields=[NON_ATOMIC])
-        assert [(part.part, part.f) for part in verdict.unchecked] == [("revisions", "scan")]
+        with pytest.raises(AmbiguousHistoryError, match="--checker revisions"):
+            check(history(3), model, fields=[NON_ATOMIC])
     assert check(history(4), strict=True, fields=[NON_ATOMIC]).valid == "valid"
-    with pytest.raises(AmbiguousHistoryError, match="--checker revisions"):
-        check(history(3), strict=True, fields=[NON_ATOMIC])
     assert [check(history(revision), checkers="revisions").valid for revision in (3, 4)] == [
         "invalid",
         "valid",
@@ -246,7 +242,9 @@ def test_a_sqlite_reader_that_pages_needs_a_transaction(
     assert recorder.check().valid == valid
 
 
-def test_a_recorder_passes_undeclared_scans_with_a_note_and_stays_strict_otherwise(tmp_path: Path) -> None:
+def test_a_recorder_passes_undeclared_scans_that_are_atomic_and_stays_strict_otherwise(
+    tmp_path: Path,
+) -> None:
     recorder = Recorder(tmp_path / "history.jsonl", "kv")
     with recorder.operation("put", key="k1", value=1):
         pass
@@ -254,7 +252,7 @@ def test_a_recorder_passes_undeclared_scans_with_a_note_and_stays_strict_otherwi
         scan.result = {"k1": 1}
     verdict = recorder.check()
     assert verdict.valid == "valid"
-    assert any("--assume atomic-scans" in note for note in verdict.notes)
+    assert not verdict.unchecked
     with recorder.operation("put", key="k1", value=2) as put:
         put.result = 77
     with pytest.raises(HistoryError):

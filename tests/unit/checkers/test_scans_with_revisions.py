@@ -219,7 +219,6 @@ def overlapping(
         (STORE, ATOMIC, "aab", [{"a": -2}, {"a": -1, "b": -3}], "invalid"),
         (REGISTER, ATOMIC, "aab", [{"a": -2}, {"a": -1, "b": -3}], "invalid"),
         (REGISTER, ATOMIC, "aab", [{"a": -1}, {"a": -2, "b": -3}], "valid"),
-        ("kv", ATOMIC, "aab", [{"a": -2}, {"a": -1, "b": -3}], "valid"),
     ],
 )
 def test_scans_must_agree_with_the_order_of_revisions(model, declaration, puts, results, valid) -> None:

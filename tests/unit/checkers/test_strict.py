@@ -65,7 +65,6 @@ def test_programming_errors_must_be_declared(judge, error):
         operations = [*STORED, op(f, argument, type=type_, error=error)]
         assert outcome(operations, judge=judge) == "refused"
         assert outcome(operations, judge=judge, fields=["ignore=reasons"]) == "valid"
-        assert judge(file_of(operations, "kv")).unchecked[0].count == 1
 
 
 @both_judges
@@ -73,7 +72,8 @@ def test_programming_errors_must_be_declared(judge, error):
 def test_no_declaration_dismisses_an_error_of_the_recorder(judge, field):
     operations = [op("read", type="fail", error="RecorderError: no result"), *STORED]
     assert outcome(operations, judge=judge, fields=[field]) == "refused"
-    assert "ignore=" not in " ".join(judge(file_of(operations, "kv")).notes)
+    with pytest.raises(HistoryError, match="correct the call to the recorder"):
+        judge(file_of(operations, "kv"))
 
 
 @both_judges

@@ -106,15 +106,6 @@ def test_a_field_whose_meaning_is_certain_is_used(lines, valid):
         (spans({"op": "increment", "delta": 5}, {"op": "read", "value": 5}), "argument=delta", "valid"),
         (spans(put("a"), put("b", prev="z"), get("b")), "old=prev", "invalid"),
         (spans(put("a", table="t"), get("a", table="u")), "key=table", "invalid"),
-        (
-            spans(
-                go("dequeue", 0, Value=0, Empty=True),
-                go("enqueue", 3),
-                go("dequeue", 0, Value=3, Empty=False),
-            ),
-            "found=output.empty:true=false,false=true",
-            "valid",
-        ),
         (spans(put("a", rc=0), put("b", rc=1), get("b", rc=0)), "outcome=rc:1=fail,*=ok", "invalid"),
         (spans(put("a", ok=True), put("b", ok=False), get("b", ok=True)), "outcome=ok:false=info", "valid"),
         (spans(put("a", ok=True), get(None, ok=False)), "found=ok", "invalid"),
@@ -145,7 +136,7 @@ def test_values_that_no_mapping_can_use_are_refused():
     with pytest.raises(HistoryError, match="in the write's invocation too"):
         check(events(("write", None, {"value": 5}), ("read", 5, {})))
     appended = spans(go("put", "a"), go("append", "b", Value="zzz"))
-    with pytest.raises(HistoryError, match="1 result of append"):
+    with pytest.raises(HistoryError, match="the result of each append"):
         check(appended, strict=True)
     assert check(appended, fields=["ignore=results"]).valid == "valid"
     headed = [{"splitbrain": "history", "author": "me"}, *events(("write", 1, {}))]

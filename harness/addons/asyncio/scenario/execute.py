@@ -19,12 +19,11 @@ import inspect
 import sys
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
-from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.validity import Judged, Validity
 from splitbrain.harness.addons.asyncio.scenario import blind_assertions
 from splitbrain.harness.addons.asyncio.scenario.capture import Capture
@@ -366,7 +365,7 @@ def _run(scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float,
 
         checks += recorded.checks_of(sim, _model_of(sim.model) if sim.model is not None else None, record)
 
-    notes = [*_notes(world), *_model_warnings(sim)]
+    notes = list(_notes(world))
     for check in checks:
         notes += check.unchecked
     notes += weak_passes(checks)
@@ -483,16 +482,3 @@ def _notes(world: World) -> tuple[str, ...]:
     counted = Counter([*exits, *uncaught])
     notes = [note if count == 1 else f"{note} ({count} times)" for note, count in counted.items()]
     return tuple(notes[:LINES_MAX])
-
-
-def _model_warnings(sim: Sim) -> Iterator[str]:
-    """Yield warnings about operations that the model leaves unchecked, which a user may not expect."""
-    stricter = LENIENT_MODELS.get(sim.model or "")
-    empty_reads = (
-        sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if stricter else 0
-    )
-    if empty_reads:
-        yield (
-            f"the model {sim.model} ignores reads that return nothing ({empty_reads} did), so a lost write can pass; "
-            f"{stricter} treats them as an absent key"
-        )

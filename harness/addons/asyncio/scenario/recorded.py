@@ -6,13 +6,14 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers import History, HistoryError, Model
+from splitbrain.checkers.history import AmbiguousHistoryError
 from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
 from splitbrain.harness.addons.asyncio.scenario.checks import check_recorded
 from splitbrain.harness.definition.config.declarations import declared_mapping, declared_meanings
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.decoding import Cut, check_decoding, cuts_of
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.linearizable import check_model, in_terms_of_runs
 from splitbrain.harness.run.checks.workload import check_of_verdict
 from splitbrain.harness.store.facts import RunRecord
 
@@ -36,7 +37,9 @@ def checks_of(sim: Sim, model: Model | None, record: RunRecord) -> Iterator[Chec
 def _check_without_model(sim: Sim) -> Check:
     history = with_declarations(History.of(sim.ops), declared_mapping(sim.fields))
     try:
-        verdict = judge(history, strict=sim.strict).verdict(history)
+        verdict = judge(history, strict=sim.strict, is_run=True).verdict(history)
+    except AmbiguousHistoryError as error:
+        return Check("linearizable", "unknown", (in_terms_of_runs(str(error)),), code="ambiguous-history")
     except HistoryError as error:
         lines = (
             f"the recorded operations could not be checked: {error}",

@@ -13,13 +13,11 @@ def in_turn(*operations):
 @pytest.mark.parametrize(
     "fields",
     [
-        lambda n: {"result": 7 + n},
-        lambda n: {"result": 2 + n % 3},
         lambda n: {"size": 250 + n},
         lambda n: {"zone": f"z{n}"},
         lambda _: {"cached": False},
     ],
-    ids=["revisions", "versions", "sizes", "words", "a constant flag"],
+    ids=["sizes", "words", "a constant flag"],
 )
 def test_data_on_writes_is_no_outcome(count, fields):
     puts = [{"f": "put", "value": f"v{n}"} | fields(n) for n in range(count)]

@@ -164,10 +164,11 @@ def test_a_stream_is_read_as_its_file(lines, header, valid):
     data = stored(lines, **header)
     history = parse_history(b"".join(data))
     assert check_linearizable(history, default_model(history)[0]).valid == valid
-    verdict = check_stream(data, "h.jsonl")
+    fields = ["assume=harmless-nulls"]
+    verdict = check_stream(data, "h.jsonl", fields=fields)
     assert (verdict.valid, verdict.model) == (valid, header.get("model", "etcd-register"))
     bare = [re.sub(rb'"index":\d+,"time_ns":\d+,', b"", line) for line in stored(NIL)]
-    assert check_stream(bare, "h.jsonl", "register").valid == "valid"
+    assert check_stream(bare, "h.jsonl", "register", fields=fields).valid == "valid"
     assert check_stream([b"\xef\xbb\xbf" + bare[0], b"\n", *bare[1:]], "h.jsonl").valid == "invalid"
 
 

@@ -141,8 +141,8 @@ def test_a_run_that_no_fault_struck_says_so():
     assert found.notes[0] == "no fault was injected: the test was over after 1 s"
 
 
-@pytest.mark.parametrize(("model", "valid"), [("register", "valid"), ("etcd-register", "invalid")])
-def test_a_lost_write_passes_only_a_model_to_which_an_empty_read_says_nothing_and_that_is_told(model, valid):
+@pytest.mark.parametrize(("model", "valid"), [("register", "unknown"), ("etcd-register", "invalid")])
+def test_no_model_passes_a_lost_write(model, valid):
     def scenario(sim):
         sim.model = model
 
@@ -155,7 +155,6 @@ def test_a_lost_write_passes_only_a_model_to_which_an_empty_read_says_nothing_an
 
     found = scenarios.run(scenario, 1)
     assert found.valid == valid
-    assert any("a lost write can pass" in note for note in found.notes) == (valid == "valid")
 
 
 def test_a_node_runs_a_program_as_it_is_started_in_production(tmp_path, monkeypatch):

@@ -185,10 +185,13 @@ def test_a_sweep_checks_scans_as_atomic_where_that_is_promised(
     ("members", "is_atomic"),
     [
         ({"port": 1}, True),
-        ({"scan": dict}, False),
-        ({"connect": dict}, False),
+        ({"scan": dict}, None),
+        ({"connect": dict}, None),
+        ({"scan": dict, "atomic_scans": False}, False),
         ({"scan": dict, "atomic_scans": True}, True),
     ],
 )
-def test_an_overridden_scan_is_not_atomic_by_inheritance(members: dict[str, Any], is_atomic: bool) -> None:
+def test_an_overridden_scan_is_not_atomic_by_inheritance(
+    members: dict[str, Any], is_atomic: bool | None
+) -> None:
     assert declarations.atomic_scans(type("Mine", (Etcd,), members)()) is is_atomic

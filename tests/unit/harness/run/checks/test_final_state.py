@@ -76,6 +76,7 @@ def signatures_of(name, load, final):
     call = CheckerCall(name, OPTIONS.get(name, {}))
     components = SimpleNamespace(
         config=CONFIG,
+        declarations=(),
         model=model_by_name("counter") if is_model else None,
         checkers=() if is_model else (call,),
         requested=(name,),

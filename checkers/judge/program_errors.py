@@ -1,7 +1,7 @@
 """Tells programming and decoding errors from the errors of a driver, by the wording of common runtimes.
 
 A timeout says nothing about the data. A ``TypeError`` or a ``JSONDecodeError`` is often the only trace of a lost or
-damaged value, so a strict check must not drop its operation. An unfamiliar text counts as the error of a driver.
+damaged value, so a check must not drop its operation. An unfamiliar text counts as the error of a driver.
 
 A general error such as ``ValueError`` is refused too, unless the outcome is ``fail`` or the message names an outage.
 Words in the operation's key, in a path or between quotes do not count. A ``fail`` whose error ends in ``(declared
@@ -11,9 +11,9 @@ definite)`` passes.
 from __future__ import annotations
 
 import re
-from fnmatch import fnmatchcase
 from functools import lru_cache
 
+from splitbrain.checkers.interpret.fields.errors import DECLARED
 from splitbrain.checkers.interpret.fields.vocabulary import hints_at
 
 #: Names of the exceptions of decoders, anywhere in the text, since a future or a worker process wraps them.
@@ -78,9 +78,6 @@ _TRANSPORT = (
 )
 #: A quoted word, a path or a URL. Such names are data, and say nothing about the error.
 _NAMES = r"""(?<!\w)b?(['"])(?!NoneType)[^\s'"]*\1(?!>)|(?<![^\s(])(?!encoding/|java\.)[^\s(]*/\S*[^\s:)]"""
-#: What a recorder appends to an error that the user has declared as an expected rejection.
-DECLARED = " (declared definite)"
-_RECORDER_SUFFIX = rf" \(from .*\)$|{re.escape(DECLARED)}$"
 
 
 @lru_cache(1 << 10)
@@ -137,9 +134,3 @@ def _is_of_driver(error: str, *, is_definite: bool) -> bool:
     if re.fullmatch(r"[a-z:_-]*", error) and not re.search("panic|decod|pars|marshal", error):
         return True  # a token such as "timeout" is not worth compiling the patterns
     return bool(re.match(_TRANSPORT, error)) or (is_definite and error.endswith(DECLARED))
-
-
-def matches_pattern(error: str, pattern: str) -> bool:
-    """Whether an error is the declared text, or matches its wildcards regardless of case."""
-    texts = {error, re.sub(_RECORDER_SUFFIX, "", error, flags=re.DOTALL)}
-    return any(text == pattern or fnmatchcase(text.lower(), pattern.lower()) for text in texts)
