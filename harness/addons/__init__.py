@@ -1,4 +1,4 @@
-"""The optional parts. Each imports the core, which names it only in a row of a table.
+"""The optional parts. Each imports the core, which names it only in a row of a table (`harness.parts`).
 
 asyncio                  a user's asyncio program in the simulator, and `--depth whole`
 virtual                  unmodified servers on virtual time

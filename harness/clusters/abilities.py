@@ -27,10 +27,6 @@ SIM: Mapping[str, str] = dict.fromkeys(abilities.ALL, "simulation")
 WHOLE: Mapping[str, str] = {
     name: backend for name, backend in SIM.items() if name not in abilities.MEMBERSHIP
 }
-MAELSTROM = (
-    "blocked", "delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "distribution",
-    "delay_correlation", "loss_correlation", "rate_kbit", "reset", "kill", "pause",
-)  # fmt: skip
 
 _REAL: dict[str, str] = (
     dict.fromkeys(SIGNALS, "signals")

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import time
 
-from splitbrain.harness.addons.compose import provider as compose
 from splitbrain.harness.clusters import log_masking
-from splitbrain.harness.clusters.docker import leftovers as docker
 from splitbrain.harness.clusters.real.host import cgroups, scratch
+from splitbrain.harness.clusters.registry import provider_of
+from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.nemesis.linux import netns
 
 COULD_NOT = "could not "
@@ -28,13 +28,22 @@ def sweep() -> list[str]:
     """Remove all leftovers, and return a message for each."""
     # The order matters. Our containers must go before a Compose project, whose networks they keep in use. Secrets in
     # logs are masked after the nodes have ended, and before the scratch directories go, which list those secrets.
-    modules = (netns, docker, compose, log_masking, scratch, cgroups)
-    return [message for module in modules for message in module.sweep()]
+    modules = (log_masking, scratch, cgroups)
+    return [
+        *netns.sweep(),
+        *_sweep_containers(),
+        *(message for module in modules for message in module.sweep()),
+    ]
 
 
 def sweep_containers_of(owner: str) -> list[str]:
     """Like `sweep`, for the containers of one process, with their networks, volumes and directories."""
-    return [message for module in (docker, compose, scratch) for message in module.sweep(owner)]
+    return [*_sweep_containers(owner), *scratch.sweep(owner)]
+
+
+def _sweep_containers(owner: str = "") -> list[str]:
+    kinds = (kind for kind in CLUSTER_KINDS.values() if kind.can_leave_running)
+    return [message for kind in kinds for message in provider_of(kind.name).sweep(owner)]
 
 
 def main() -> None:

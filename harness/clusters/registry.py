@@ -11,9 +11,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Protocol, cast
 
+from splitbrain.harness import parts
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.definition.config import Config, availability
 from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.definition.config.credentials.settings import require_variables
@@ -46,11 +46,19 @@ class Provider(Protocol):
     def with_nodes(self, config: Config) -> Config:
         """Fill in the names of the nodes; needed only with `ClusterKind.names_nodes`."""
 
+    def sweep(self, owner: str = "") -> list[str]:
+        """Remove what dead processes, or this one, left; needed only with `ClusterKind.can_leave_running`."""
+
 
 def provider_of(kind: str) -> Provider:
     """Load a kind of cluster, or raise `ConfigError` for an unknown name."""
     package = f"splitbrain.harness.{cluster_kind(kind).parent}.{kind}"
     return cast("Provider", importlib.import_module(f"{package}.provider"))
+
+
+def _provider_for(config: Config) -> Provider:
+    """A kind of system may bring its own simulated cluster."""
+    return parts.of_name(config.system, "provider") or provider_of(config.cluster)
 
 
 def require(kind: str) -> None:
@@ -80,7 +88,7 @@ def check(plan: Plan) -> None:
 
         fuse_disks.check(plan)
         watcher.start()  # a companion process that cleans up if this one is killed
-    provider_of(plan.config.cluster).check(plan)
+    _provider_for(plan.config).check(plan)
 
 
 def check_settings(plan: Plan) -> None:
@@ -103,9 +111,7 @@ def check_settings(plan: Plan) -> None:
 def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Cluster:
     """Create the cluster for a plan, not yet opened. Only a simulated one can do without a run directory."""
     _check_driver(plan.config, system)
-    if system.command:  # Maelstrom nodes
-        register_inherited_secrets()
-    return provider_of(plan.config.cluster).create(plan, system, run_dir)
+    return _provider_for(plan.config).create(plan, system, run_dir)
 
 
 def _check_driver(config: Config, system: Driver) -> None:
@@ -131,7 +137,7 @@ def _check_driver(config: Config, system: Driver) -> None:
 def _check_abilities(plan: Plan, system: Driver) -> None:
     """Reject a fault that the system or the kind of cluster can never have."""
     config = plan.config
-    supported = provider_of(config.cluster).abilities_for(plan)
+    supported = _provider_for(config).abilities_for(plan)
     for event in plan.faults:
         # A fault "at a site" is injected just before a chosen system call, which only a traced cluster can see.
         if event.is_at_site and not config.cluster_kind.is_traced:

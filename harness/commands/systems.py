@@ -7,11 +7,11 @@ import json
 import sys
 from typing import NamedTuple
 
+from splitbrain.harness import parts
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import availability
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems import adapters
 
 RAFT_SUMMARY = "The built-in Raft key-value store; the only system that also runs in the simulator."
 
@@ -49,7 +49,7 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _entry(name: str) -> _Entry:
-    summary = RAFT_SUMMARY if name == drivers.RAFT else adapters.summary(name)
+    summary = RAFT_SUMMARY if name == drivers.RAFT else parts.load("built-in adapters").summary(name)
     try:
         return _Entry(name, summary, list(drivers.by_name(name).contracts), "")
     except SetupError as error:

@@ -23,7 +23,7 @@ from typing import NamedTuple
 from splitbrain.checkers.formats.stores import SUFFIXES, without_compression
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness import clusters
+from splitbrain.harness import clusters, parts
 from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.access import AdapterAccess
@@ -31,7 +31,6 @@ from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.commands import check_time, next_steps
 from splitbrain.harness.commands.adapter_checks import WITHOUT_PROBE, Finding, Verifier, probe_for
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.commands.isolation_check import check_isolation
 from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.commands.run import subject_line
 from splitbrain.harness.definition.config import Config, Resolved, availability, flags
@@ -166,7 +165,7 @@ def main(args: argparse.Namespace) -> int:
                 )
                 for checks in (
                     verifier.all(),
-                    check_isolation(cluster, clients, adapter),
+                    parts.load("verify of SQL").check_isolation(cluster, clients, adapter),
                     check_members(cluster),
                 ):
                     async for finding in checks:

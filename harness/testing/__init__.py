@@ -1,1 +1,1 @@
-"""Support for users' test suites: `simulate`, `Recorder`, their pytest plugin, fake services, Hypothesis strategies."""
+"""Support for users' test suites: `Recorder`, the pytest plugin, and Hypothesis strategies."""

@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import cli
+from splitbrain.harness.addons.asyncio.declaration import load_test
 from splitbrain.harness.addons.asyncio.sim.isolation.modules import file_of, is_user_module
 from splitbrain.harness.definition import drivers, workloads
-from splitbrain.harness.search.subjects import settings
 
 #: The caches that keep user-defined code for the life of a process.
-USER_CODE_CACHES = (own_code._from_file, drivers.by_name, workloads._load_user_workload, settings.load_test)
+USER_CODE_CACHES = (own_code._from_file, drivers.by_name, workloads._load_user_workload, load_test)
 
 
 class CommandResult(NamedTuple):

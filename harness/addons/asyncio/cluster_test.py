@@ -10,10 +10,11 @@ import asyncio
 import random
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.harness.addons.asyncio.declaration import load_test
 from splitbrain.harness.addons.asyncio.scenario.checks import check_test
 from splitbrain.harness.addons.asyncio.scenario.context import eventually
 from splitbrain.harness.clusters.base import Cluster
@@ -27,7 +28,6 @@ from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.search.shrink.driver import Budget
 from splitbrain.harness.search.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
 from splitbrain.harness.search.subjects.cluster import ClusterSubject
-from splitbrain.harness.search.subjects.settings import load_test
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.store import store
 from splitbrain.harness.store.results import find_results
@@ -145,11 +145,6 @@ class ClusterTestSubject(ClusterSubject):
         self.error: BaseException | None = None
         self._test = test
 
-    @classmethod
-    def load(cls, test: str) -> Self:
-        """Import the decorated test `FILE.py:NAME` or `MODULE:NAME`."""
-        return cls(load_test(test).function)
-
     def shrink(
         self, plan: Plan, seconds: float | None, stored: StoredRun | None = None, signature: str = ""
     ) -> Reduction | None:
@@ -188,3 +183,8 @@ class ClusterTestSubject(ClusterSubject):
         execution = execute(plan, run_dir, progress, live=conductor, deadline=deadline)
         self.error = conductor.error
         return execution
+
+
+def load(test: str) -> ClusterTestSubject:
+    """Import the decorated test `FILE.py:NAME` or `MODULE:NAME`."""
+    return ClusterTestSubject(load_test(test).function)

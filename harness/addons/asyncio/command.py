@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.text import one_line, shell_command
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.addons.asyncio.declaration import load_test
 from splitbrain.harness.addons.asyncio.scenario_failure import SHRINK_S
 from splitbrain.harness.addons.asyncio.subject import ScenarioSubject
 from splitbrain.harness.definition.config import durations, flags
@@ -123,7 +124,7 @@ def main(args: argparse.Namespace) -> int:
     if not config.is_scenario:  # a test of a cluster, which may be unable to run here
         subject_of(config).validate(prepared.plan(config.seed or 0))
     assert config.scenario is not None, "the command names one"
-    test = settings.load_test(config.scenario.test)
+    test = load_test(config.scenario.test)
     seeds = _seeds(args, 1 if config.scenario.search is not None else test.seeds)
     out = sys.stderr if args.json else sys.stdout
     # A test of a cluster stores a failure as it runs (`keep`); a scenario's is stored later, after shrinking.
@@ -227,7 +228,7 @@ class _Command:
         # Runs and explains a scenario; None for a test of a cluster.
         self._subject: ScenarioSubject | None = None
         if self._config.scenario is not None and self._config.is_scenario:
-            self._subject = ScenarioSubject.load(self._config.scenario.test)
+            self._subject = ScenarioSubject(load_test(self._config.scenario.test).function)
             self._subject.watch = _watched_names(args.watch)
             self._subject.shows_output = args.seed is not None
 

@@ -7,8 +7,8 @@ raised an exception in the shrunk run, that exception is raised again, together 
 There are two kinds of test. A scenario adds its own nodes to the simulator. A test with a `system` sends requests to a
 cluster of that system instead. For each kind, a "subject" (`harness.search.subjects`) runs, shrinks and stores a seed.
 
-`harness.testing.plugin` passes the seeds to run through `session`, and takes the timeline for its report. Without the
-plugin, as under unittest, the timeline is a note of the exception.
+`harness.addons.asyncio.plugin` passes the seeds to run through `session`, and takes the timeline for its report.
+Without the plugin, as under unittest, the timeline is a note of the exception.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, overload
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.strength import WeakPassWarning
+from splitbrain.harness.addons.asyncio.declaration import Declaration, configure
 from splitbrain.harness.addons.asyncio.scenario import blind_assertions
 from splitbrain.harness.addons.asyncio.scenario.checks import is_pytest_outcome
 from splitbrain.harness.addons.asyncio.scenario_failure import SHRINK_S
@@ -41,7 +42,6 @@ from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.run.checks import gaps
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
-from splitbrain.harness.search.subjects.settings import Declaration, configure
 from splitbrain.harness.search.sweep.loop import Campaign, Work
 
 if TYPE_CHECKING:

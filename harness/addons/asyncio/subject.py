@@ -11,10 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from splitbrain.harness.addons.asyncio.declaration import load_test
 from splitbrain.harness.addons.asyncio.scenario import Ran, Scenario
 from splitbrain.harness.addons.asyncio.scenario.divergence import NONDETERMINISTIC, difference
 from splitbrain.harness.addons.asyncio.scenario.faults import FaultPlan
@@ -41,7 +42,6 @@ from splitbrain.harness.search.subjects.base import (
     result_of,
     with_digest,
 )
-from splitbrain.harness.search.subjects.settings import load_test
 from splitbrain.harness.search.subjects.stored_failures import note_stored
 from splitbrain.nemesis.node_exits import count_excused
 
@@ -71,11 +71,6 @@ class ScenarioSubject:
         self.warning = ""
         self.on_order: Callable[[int], None] = lambda _: None
         self.last: Ran | None = None
-
-    @classmethod
-    def load(cls, test: str) -> Self:
-        """Import the scenario `FILE.py:NAME` or `MODULE:NAME`."""
-        return cls(load_test(test).function)
 
     def validate(self, plan: Plan) -> None:
         """Reject a plan that refers to a secret which this machine lacks; the simulator requires nothing else."""
@@ -195,3 +190,8 @@ class ScenarioSubject:
 def _planned_faults(plan: Plan | None) -> FaultPlan | None:
     """Return the faults that a plan lists, or None if they are to be drawn from the seed."""
     return plan.faults if plan is not None and (plan.nodes or plan.faults) else None
+
+
+def load(test: str) -> ScenarioSubject:
+    """Import the scenario `FILE.py:NAME` or `MODULE:NAME`."""
+    return ScenarioSubject(load_test(test).function)

@@ -47,6 +47,7 @@ from splitbrain.harness.clusters.base import MessageListener, Observations
 from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
 from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.definition.drivers.transport import NotSent
 from splitbrain.harness.definition.plan import Plan
@@ -67,14 +68,14 @@ CLOCKS = ("auto", "virtual", "real")
 _CLIENT = re.compile(r"c\d+")
 
 
-def tracer_of(plan: Plan) -> Path | str:
-    """Return the tracer that puts the plan's nodes on virtual time, or the reason why they run on real time.
+def tracer_of(config: Config) -> Path | str:
+    """Return the tracer that puts the nodes on virtual time, or the reason why they run on real time.
 
     Raises:
         ConfigError: the option ``clock`` is unknown.
         SetupError: it demands virtual time, which this machine does not allow.
     """
-    clock = workloads.settings_of(plan.config).get("clock", "auto")
+    clock = workloads.settings_of(config).get("clock", "auto")
     if clock not in CLOCKS:
         raise ConfigError(f"clock is {clock!r}; give {', '.join(CLOCKS)}")
     if clock == "real":
@@ -131,7 +132,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self.journal = Journal(loop, run_dir)
         network.wire = self.journal  # sees each message when it is sent and when it arrives
         network.observer = self.journal.lost  # is called for each lost message
-        tracer_or_reason = tracer_of(plan)
+        tracer_or_reason = tracer_of(plan.config)
         self.pace: Pace = (
             RealTimePace(loop, self._route, tracer_or_reason)
             if isinstance(tracer_or_reason, str)

@@ -13,11 +13,16 @@ from typing import Any
 from splitbrain.harness.addons.maelstrom.workloads.base import Workload
 from splitbrain.harness.addons.maelstrom.workloads.messages import Body, MistakeError, RpcError, format_body
 from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.settings import concealed_system
 from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.drivers.base import ClientOptions, Driver, Outcome
 from splitbrain.harness.definition.drivers.transport import NotSent, Transport
 from splitbrain.harness.errors import ConfigError, CutShort
+
+
+def by_name(name: str) -> MaelstromDriver:
+    return MaelstromDriver(name)
 
 
 class MaelstromDriver(Driver):
@@ -37,6 +42,11 @@ class MaelstromDriver(Driver):
         if "/" not in program and not Path(program).exists():
             program = shutil.which(program) or program
         self.command[0] = str(Path(program).expanduser().absolute())
+
+    def has_real_timers(self, config: Config) -> bool:
+        from splitbrain.harness.addons.maelstrom.cluster import tracer_of  # noqa: PLC0415 - slow to load
+
+        return isinstance(tracer_of(config), str)  # a string is the reason why the nodes cannot be traced
 
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions

@@ -1,58 +1,27 @@
-"""The log of all messages of a run, which is stored as ``messages.jsonl`` in the run directory.
-
-Each line is a JSON list: the times of sending and arrival in microseconds since the start of the run, the source, the
-destination, the type, the body as JSON text, and whether the message was lost. Lines are in order of arrival.
-As in Maelstrom, the names of clients begin with "c".
-"""
+"""Writes the log of all messages of a run (`harness.store.messages`)."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from splitbrain.harness.addons.maelstrom.workloads.messages import Body, Message
+from splitbrain.harness.addons.maelstrom.workloads.messages import Message
 from splitbrain.harness.clusters.base import MessageListener
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.store.files import MESSAGES
+from splitbrain.harness.store.messages import summarize
 
 LINES_MAX = 1_000_000
 BUFFERED_LINES = 4096  # the number of lines that are buffered for one write
-_ENVELOPE_FIELDS = frozenset({"type", "msg_id", "in_reply_to"})
 _encode = msgspec.json.Encoder().encode
 
 
 def _involves_client(message: Message) -> bool:
     return message.src[:1] == "c" or message.dest[:1] == "c"
-
-
-def _summarize(body: Body) -> str:
-    """Summarize a body as its type and its payload fields."""
-    payload = {name: value for name, value in body.items() if name not in _ENVELOPE_FIELDS}
-    return f"{body['type']} {_encode(payload).decode()}" if payload else str(body["type"])
-
-
-def between_nodes(path: Path) -> Iterator[tuple[int, int, str, str, str, bool]]:
-    """Yield the arguments of a `MessageListener` for each stored message without a client, if the file exists."""
-    try:
-        with path.open("rb") as lines:
-            for line in lines:
-                sent_us, ended_us, src, dst, _, body, lost = msgspec.json.decode(line)
-                if src[:1] != "c" and dst[:1] != "c":
-                    yield (
-                        sent_us * 1000,
-                        ended_us * 1000,
-                        src,
-                        dst,
-                        _summarize(msgspec.json.decode(body)),
-                        lost,
-                    )
-    except (OSError, msgspec.DecodeError):
-        return
 
 
 class Journal:
@@ -114,7 +83,7 @@ class Journal:
             self._show("arrived", message)
         if self.message_listener is not None and not _involves_client(message):
             sent_ns, now_ns = ((at_us - self.opened_us) * 1000 for at_us in (sent_us, self._loop.now_us))
-            self.message_listener(sent_ns, now_ns, message.src, message.dest, _summarize(message.body), lost)
+            self.message_listener(sent_ns, now_ns, message.src, message.dest, summarize(message.body), lost)
         if self._file is None or self._written >= LINES_MAX:
             return
         self._written += 1

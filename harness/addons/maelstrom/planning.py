@@ -1,4 +1,4 @@
-"""The parts of a plan that follow Maelstrom's conventions: node names, network and the timing of faults.
+"""Maelstrom's `harness.definition.plan.model.Conventions`: node names, network and the timing of faults.
 
 Each kind of fault starts and stops in turn, at intervals that are uniform between zero and twice `fault_interval_s`.
 So a partition lasts about ten seconds, and nodes with election timeouts of seconds can elect a leader during it.
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from random import Random
 
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.system_profiles import SystemProfile
 from splitbrain.harness.definition.workloads import settings_of
 from splitbrain.harness.seeds import Streams, between
 from splitbrain.harness.sim.kernel.network import NetworkParams
@@ -18,6 +19,7 @@ from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.variants import draw_partitions
 
+PROFILE = SystemProfile("maelstrom", fits_recovery_times=False)
 PARTITION = "partition"
 TOPOLOGIES: tuple[Topology, ...] = ("one", "halves", "majorities-ring", "minority-third")
 SHORTEST_MS = 10  # the minimum length of a fault, and of the gap between two faults
@@ -37,12 +39,16 @@ def network(config: Config) -> NetworkParams:
     )
 
 
-def draw_faults(config: Config, nodes: tuple[str, ...], streams: Streams) -> tuple[FaultEvent, ...]:
+def draw_faults(config: Config, nodes: tuple[str, ...], streams: Streams) -> tuple[FaultEvent, ...] | None:
     """Draw the faults of a run; those still active at the time limit are healed then.
 
     Raises:
         FaultError: a kind of fault is unknown.
     """
+    # This timing supports only kinds by name: no compositions such as mix(A,B), and no targets (A:ROLE).
+    has_fault_syntax = bool({"(", ":"} & set("".join(config.faults)))
+    if config.spared or config.fault_length_s or has_fault_syntax:
+        return None
     end_ms = int(config.time_limit_s * 1000)
     events = []
     for name in config.faults:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.docker import images, limits, local_files, system_image
+from splitbrain.harness.clusters.docker import images, leftovers, limits, local_files, system_image
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     connect_engine,
@@ -158,3 +158,8 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
     return RealCluster(DockerMachines(plan, system.service, run_dir, backends.choose(cached_probe())))
+
+
+def sweep(owner: str = "") -> list[str]:
+    """Remove the containers, networks and volumes of killed runs."""
+    return leftovers.sweep(owner)

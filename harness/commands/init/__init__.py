@@ -20,7 +20,7 @@ from string import Template
 
 from splitbrain._origin import requirement
 from splitbrain.checkers.verdict.text import shell_command
-from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
+from splitbrain.harness import parts
 from splitbrain.harness.commands.init.ignore_files import ignore_outputs, repository_of
 from splitbrain.harness.definition.config import availability
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
@@ -78,12 +78,12 @@ def main(args: argparse.Namespace) -> int:
     if args.image is not None and not re.fullmatch(r"[!-~]+", args.image):
         raise ConfigError(f"image is {args.image!r}; give a name such as mydb:1.4")
     if args.compose is not None:
-        return _init_application(args)
+        return int(parts.load("init --compose").main(args))
     if args.name is None:
         raise ConfigError("give a NAME for a database, or --compose FILE for an application")
     if args.embedded and args.port is not None:
         raise ConfigError(f"--port is {args.port}, but a library has no port; remove it")
-    name, klass = _names(args.name)
+    name, klass = derive_names(args.name)
     adapter = args.directory / f"{name}.py"
     fields = {"name": name, "klass": klass, "file": adapter.name}
     if args.embedded:
@@ -101,7 +101,7 @@ def main(args: argparse.Namespace) -> int:
             "verify_step": f"      - run: splitbrain verify {name}.toml\n",
         }
         command = ["verify", str(adapter.with_suffix(".toml"))]
-    _write_with_job(args.directory, files, fields)
+    write_with_job(args.directory, files, fields)
     ignore_outputs(args.directory, ())
     sys.stdout.write(
         f"next, complete the adapter in {adapter}, then run: {shell_command('splitbrain', *command)}\n"
@@ -118,43 +118,7 @@ def _cluster_for_library() -> str:
     return "local"
 
 
-def _init_application(args: argparse.Namespace) -> int:
-    from splitbrain.harness.addons.compose import builds, project  # noqa: PLC0415 - slow to load
-
-    name, klass = _names(args.name or APPLICATION_NAME)
-    # The service that clients connect to. If none is found, its role (the service's name) stays empty.
-    entry = entry_service(project.deployment_of(*args.compose), args.port) or EntryService(
-        "", args.port or 0, ""
-    )
-    if not entry.port:
-        raise ConfigError(f"{args.compose[0]} declares no port; give the one that clients use with --port")
-    files = [os.path.relpath(file, args.directory) for file in args.compose]
-    fields = {
-        "name": name,
-        "klass": klass,
-        "file": f"{name}.py",
-        "compose_file": json.dumps(files if len(files) > 1 else files[0], ensure_ascii=False),
-        "role": entry.role and json.dumps(entry.role),
-        "port": str(entry.port),
-        "night_cluster": availability.available("virtual", "compose")[0],
-        "path": json.dumps(entry.path),
-    }
-    _write_with_job(
-        args.directory, {f"{name}.py": "application.txt", f"{name}.toml": "application_settings.txt"}, fields
-    )
-    ignore_outputs(args.directory, builds.sources(*args.compose))
-    sys.stdout.write(
-        f"clients will use port {entry.port} of {entry.role or 'the services that listen on it'}\n"
-        f"next, run: {shell_command('splitbrain', 'run', '--config', str(args.directory / f'{name}.toml'))}\n"
-        f"that checks only recovery; to check data, complete `add` and `elements` in {args.directory / name}.py\n"
-        "or write the methods of another workload, such as unique-ids or queue (docs/own-system.md)\n"
-        f"to test those methods, run: {shell_command('splitbrain', 'verify', str(args.directory / f'{name}.toml'))}\n"
-        f"the CI job runs: {shell_command('splitbrain', 'nightly', str(args.directory / f'{name}.toml'))}\n"
-    )
-    return EXIT_VALID
-
-
-def _write_with_job(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
+def write_with_job(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
     """Write the files, and the CI job that runs their suites every night."""
     # GitHub reads workflows only at the root of a repository.
     root = repository_of(directory.resolve()) or directory.resolve()
@@ -187,7 +151,7 @@ def _write_all(templates: Mapping[Path, str], fields: Mapping[str, str]) -> None
         _write(file, Template(text).substitute(fields))
 
 
-def _names(given: str) -> tuple[str, str]:
+def derive_names(given: str) -> tuple[str, str]:
     """Derive the names of the module and of the class."""
     if not _NAME.fullmatch(given):
         raise ConfigError(

@@ -59,6 +59,5 @@ APPLICATION = replace(
     is_ready_by_ports=True,
     varies_load=False,  # saturation would only fill its queues
 )
-MAELSTROM_NODES = SystemProfile("maelstrom", fits_recovery_times=False)
 #: The profiles that an adapter can name.
 PROFILES = {profile.name: profile for profile in (DATABASE, FIXED_PRIMARY, APPLICATION)}

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_ch
 
 import msgspec
 
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.obstacles import Obstacle, lack
 from splitbrain.harness.definition.config.system_profiles import DATABASE
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
@@ -356,7 +357,7 @@ class Driver(ABC):
     Attributes:
         service: how a node runs as a real process.
         simulation: how a node runs inside the simulator.
-        command: the command line of a node that speaks Maelstrom's protocol.
+        command: the command line of a node that is a program of its own, on the simulated network.
         adapter: the user's description of the system, which can be verified, and whose recovery times are measured.
         random_commands: sends commands that are checked against a model.
         bugs: the seeded bugs, by name: deliberate defects that `--bug` switches on, to test the harness itself.
@@ -421,6 +422,11 @@ class Driver(ABC):
         del image
         name = "binaries" if binaries is not None else "image"
         raise ConfigError(f"the system {self.name} is part of splitbrain; remove --{name}", setting=name)
+
+    def has_real_timers(self, config: Config) -> bool:
+        """Return whether its nodes wait for real timers, although their cluster is simulated."""
+        del config
+        return False
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
         """Return which revision number the reads of this contract report.

@@ -42,13 +42,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config import obstacles
 from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, lack
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.definition.drivers.contract import OPERATIONS, System, condition_of, has_operation
 from splitbrain.harness.definition.drivers.options import sets_attribute
-from splitbrain.harness.systems import adapters
 
 # The other capabilities have the names of their methods, or of their entries in `survives`.
 PAYLOADS, OPTIONS, WORKLOADS = "payloads", "options", "workloads"
@@ -261,7 +261,7 @@ def has_built_in_base(system: System) -> bool:
 
 def _is_built_in(klass: type) -> bool:
     """Whether a class is one of the adapters that come with splitbrain. `System` itself is none."""
-    return klass.__module__.startswith(f"{adapters.__name__}.")
+    return klass.__module__.startswith(parts.MODULES["built-in adapters"] + ".")
 
 
 # -- declarations

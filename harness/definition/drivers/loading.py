@@ -1,16 +1,41 @@
-"""Loads an adapter in a process other than the harness's."""
+"""Creates the adapter that `--system` names, in the harness or in another process."""
 
 from __future__ import annotations
 
 import gc
 import json
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, cast
 
+from splitbrain.checkers.plugins.own_code import is_place
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config.credentials.masking import register
+from splitbrain.harness.definition.config.own_code import made
 from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.definition.drivers.options import register_secrets_of, with_options
-from splitbrain.harness.systems.adapters import system_at
+from splitbrain.harness.errors import ConfigError, unknown_name
+
+
+def system_at(name: str) -> System:
+    """Create the adapter with a built-in name, or with an import spec such as FILE.py:CLASS.
+
+    Raises:
+        ConfigError: there is none, or it is no `splitbrain.System`.
+        SetupError: the database's client library is not installed.
+    """
+    module, _, variant = name.partition(":")
+    if module.isidentifier() and module in (adapters := parts.load("built-in adapters")).names():
+        return cast("System", adapters.create(module, variant))
+    if not is_place(name):  # not an import spec either
+        known = ["raft", *parts.load("built-in adapters").names()]
+        raise ConfigError(f"{unknown_name('system', name, known)}, or give your own as FILE.py:CLASS")
+    adapter = made("--system", name, "docs/own-system.md")  # imports the class, and instantiates it
+    if not isinstance(adapter, System):
+        raise ConfigError(
+            f"--system {name}: that is a {type(adapter).__name__}; give a subclass of splitbrain.System, see "
+            "docs/own-system.md"
+        )
+    return adapter
 
 
 def load_adapter(place: str, read_secrets: Callable[[], Mapping[str, Any]] = dict) -> System:

@@ -17,21 +17,19 @@ import contextlib
 import json
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
-from splitbrain.harness.addons.maelstrom import planning as maelstrom
+from splitbrain.harness import parts
 from splitbrain.harness.definition import drivers, workloads
 from splitbrain.harness.definition.config import Config, located, paths, validate
 from splitbrain.harness.definition.config.credentials.settings import concealed
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.config.stored import migrated
 from splitbrain.harness.definition.config.system_profiles import (
     DATABASE,
     FIXED_PRIMARY,
-    MAELSTROM_NODES,
     PROFILES,
     SystemProfile,
 )
@@ -169,6 +167,26 @@ class _StoredSettings(msgspec.Struct):
     config: dict[str, msgspec.Raw]
 
 
+class Conventions(Protocol):
+    """The module by which an optional part plans the runs of its own kind of system."""
+
+    PROFILE: SystemProfile
+
+    def node_names(self, config: Config) -> tuple[str, ...]: ...
+
+    def network(self, config: Config) -> NetworkParams: ...
+
+    def draw_faults(
+        self, config: Config, nodes: tuple[str, ...], streams: Streams
+    ) -> tuple[FaultEvent, ...] | None:
+        """Return None to have them drawn as usual."""
+
+
+def _conventions_of(config: Config) -> Conventions | None:
+    conventions: Conventions | None = parts.of_name(config.system, "planning")
+    return conventions
+
+
 def draw(config: Config, seed: int | None = None) -> Plan:
     """Generate a plan from a configuration, making the random choices of operations and faults.
 
@@ -189,11 +207,9 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     nodes = node_names(config)
     _require_nodes_of_options(config, nodes)
     profile = profile_of(config)
-    # A Maelstrom node (a program that speaks the protocol of Jepsen's Maelstrom) gets its names and network.
-    is_maelstrom = config.system.startswith(MAELSTROM)
-    if is_maelstrom:
-        nodes = maelstrom.node_names(config)
-        network = maelstrom.network(config)
+    if conventions := _conventions_of(config):
+        nodes = conventions.node_names(config)
+        network = conventions.network(config)
     elif config.depth == "whole":
         network = NetworkParams(slow_start_ms=SLOW_START_MS)
     else:
@@ -213,12 +229,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         final = ()  # alone, they would pass without having tested anything
 
     try:
-        # Maelstrom's timing supports only kinds by name: no compositions such as mix(A,B), and no targets (A:ROLE).
-        has_fault_syntax = bool({"(", ":"} & set("".join(config.faults)))
-        needs_own_timing = config.spared or config.fault_length_s or has_fault_syntax
-        if is_maelstrom and not needs_own_timing:
-            faults = maelstrom.draw_faults(config, nodes, streams)
-        else:
+        faults = conventions.draw_faults(config, nodes, streams) if conventions else None
+        if faults is None:
             faults = _draw_faults(config, workload.faults, nodes, streams)
         faults = _fitted_to_system(faults, config, nodes, streams)
     except FaultError as error:
@@ -368,8 +380,8 @@ def has_several_roles(config: Config, nodes: Sequence[str] = ()) -> bool:
 
 def profile_of(config: Config, nodes: Sequence[str] = ()) -> SystemProfile:
     """Return the profile by which a system is tested, with the reason."""
-    if config.system.startswith(MAELSTROM):
-        return MAELSTROM_NODES
+    if conventions := _conventions_of(config):
+        return conventions.PROFILE
     service = _service_of(config)
     if service is not None and (service.declares_profile or has_several_roles(config, nodes)):
         return service.profile

@@ -37,7 +37,6 @@ import msgspec
 
 from splitbrain.harness.definition import drivers, workloads
 from splitbrain.harness.definition.config import Config, changed_settings
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.config.table import OPERATIONS_MAX
 from splitbrain.harness.definition.drivers import payloads
 from splitbrain.harness.definition.drivers.tuning import tuned
@@ -101,8 +100,8 @@ def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
         seed: the seed from which to draw the other settings.
         explicit: the names of the settings that the user gave.
     """
-    # The author of a Maelstrom node decides which faults it must survive.
-    if not config.cluster_kind.is_simulated or config.system.startswith(MAELSTROM):
+    # The author of a node that is a program of its own decides which faults it must survive.
+    if not config.cluster_kind.is_simulated or drivers.by_name(config.system).command:
         return config
     if config.require_effect:
         explicit = {*explicit, "faults", "fault_intensity", "time_limit_s"}

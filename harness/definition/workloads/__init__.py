@@ -11,16 +11,17 @@ import difflib
 import json
 from collections.abc import Mapping
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.plugins.own_code import is_place
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.masking import mask_value
 from splitbrain.harness.definition.config.credentials.references import resolve
-from splitbrain.harness.definition.config.own_code import MAELSTROM, made
+from splitbrain.harness.definition.config.own_code import made
 from splitbrain.harness.definition.workloads.base import Option, Workload, defaults_of
 from splitbrain.harness.definition.workloads.collections import QUEUE, SET, SET_FULL, TOTAL_QUEUE
 from splitbrain.harness.definition.workloads.coordination import (
@@ -82,15 +83,13 @@ OTHER_NAMES = {
 
 
 def by_name(name: str) -> Workload:
-    """Return a built-in workload, a Maelstrom workload (``maelstrom:NAME``) or a user-defined one (``FILE.py:CLASS``).
+    """Return a built-in workload, one of an optional part (``PREFIX:NAME``) or a user-defined one (``FILE.py:CLASS``).
 
     Raises:
         ConfigError: there is no such workload.
     """
-    if name.startswith(MAELSTROM):
-        from splitbrain.harness.addons.maelstrom import workloads as maelstrom  # noqa: PLC0415 - few runs need them
-
-        return maelstrom.by_name(name)
+    if part := parts.of_name(name, "workloads"):
+        return cast("Workload", part.by_name(name))
     if is_place(name):  # the name has the form FILE.py:CLASS or MODULE:CLASS
         return _load_user_workload(name)
     try:

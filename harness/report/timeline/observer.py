@@ -16,12 +16,12 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.addons.maelstrom.journal import between_nodes
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.store import files, member_requests, node_events, node_logs
 from splitbrain.harness.store.events import EVENTS_MAX, Event, Kind, Message
+from splitbrain.harness.store.messages import between_nodes
 
 MESSAGES_MAX = 2_000
 LOG_LINES, LOG_CHARS = 30, 160  # how many lines of real nodes' output a timeline shows, and how much of each

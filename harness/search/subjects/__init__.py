@@ -2,9 +2,7 @@
 
     base           the interface `Subject`, with its input `Task` and its output `Result`
     prepare        the one way from settings to a plan; it uses `fitting` and `variation`
-    cluster        a workload on a cluster of any kind, Maelstrom's included
-    scenario       an asyncio program in the simulator
-    cluster_test   an async test that drives a cluster
+    cluster        a workload on a cluster of any kind; the subjects of async tests are in `harness.addons.asyncio`
     shrinking      shrinks a cluster's failure, and builds its timeline
     environment    the versions on which a repeatable run depends
     stored_failures  reports a failure whose worker is stopped before its task ends
@@ -21,6 +19,7 @@ import time
 import msgspec
 
 from splitbrain.checkers.validity import Validity
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import DisagreementError
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Subject, Task, error_result
@@ -32,13 +31,9 @@ def subject_of(config: Config) -> Subject:
         from splitbrain.harness.search.subjects.cluster import ClusterSubject  # noqa: PLC0415
 
         return ClusterSubject()
-    if config.scenario.on_cluster:
-        from splitbrain.harness.addons.asyncio.cluster_test import ClusterTestSubject  # noqa: PLC0415
-
-        return ClusterTestSubject.load(config.scenario.test)
-    from splitbrain.harness.addons.asyncio.subject import ScenarioSubject  # noqa: PLC0415
-
-    return ScenarioSubject.load(config.scenario.test)
+    role = "subject of a test on a cluster" if config.scenario.on_cluster else "subject of a scenario"
+    subject: Subject = parts.load(role).load(config.scenario.test)
+    return subject
 
 
 def run_task(task: Task) -> Result:

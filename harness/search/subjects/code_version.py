@@ -6,6 +6,7 @@ splitbrain itself.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
 from collections.abc import Iterable, Mapping
@@ -13,9 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.masking import mask
-from splitbrain.harness.definition.config.paths import map_paths
+from splitbrain.harness.definition.config.paths import is_image_archive, map_paths
 from splitbrain.harness.definition.config.table import Setting
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.tuning import system_of
@@ -95,9 +97,24 @@ def file_sha256(path: Path) -> bytes | None:
 def _describe_containers(config: Config) -> str:
     if not (config.has_containers or config.cluster_kind.names_nodes):
         return ""
-    from splitbrain.harness.addons.compose.versions import container_versions  # noqa: PLC0415 - slow to load
+    compose = parts.load("Compose files") if config.compose_file else None
+    versions = compose.file_versions(config) if compose else []
+    if config.image is None or not is_image_archive(config.image):
+        versions += _ids_in_engine(config, compose.image_names(config) if compose else [])
+    return mask(repr(versions))
 
-    return mask(repr(container_versions(config)))
+
+def _ids_in_engine(config: Config, images: Iterable[str]) -> list[str | None]:
+    from splitbrain.harness.clusters.docker import engine  # noqa: PLC0415 - slow to load
+
+    ids = []
+    with engine.session(engine.connect_engine()) as client:
+        for name in filter(None, (config.image, *images)):
+            with contextlib.suppress(*engine.ENGINE_ERRORS):  # it has not been pulled yet
+                ids.append(client.images.get(name).id)
+        if not config.has_containers:  # the nodes are running containers, which get new IDs with a new image
+            ids += (client.containers.get(name).id for name in config.hosts)
+    return ids
 
 
 def _programs(plan: Plan, system: Driver) -> list[Path]:

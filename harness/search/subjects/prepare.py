@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any, Literal
 import msgspec
 from msgspec.structs import asdict, replace
 
+from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import Config, Resolved
 from splitbrain.harness.definition.config.choices import IMPLIED, Choices, Fit
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.config.obstacles import Obstacle
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.config.requirements import (
     fault_kinds,
     for_campaign,
@@ -33,7 +33,7 @@ from splitbrain.harness.definition.config.requirements import (
     with_failover_decided,
 )
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.search.subjects.settings import validate_config
+from splitbrain.harness.search.subjects.settings import async_tests, validate_config
 from splitbrain.harness.seeds import fresh_seed
 from splitbrain.nemesis.plan.fault_base import name_of
 from splitbrain.nemesis.plan.kinds import KINDS
@@ -172,9 +172,7 @@ class Prepared(msgspec.Struct, frozen=True):
             seed = self.config.seed if self.config.seed is not None else fresh_seed()
         config = self.config_of(seed)
         if config.is_scenario:
-            from splitbrain.harness.addons.asyncio.scenario_store import plan_of  # noqa: PLC0415
-
-            return plan_of(config, seed)
+            return async_tests().plan_scenario(config, seed)
         plan = plans.draw(config, seed)
         if config.scenario is not None and self.purpose != "draft":
             plan = replace(plan, ops=(), final=())  # the test performs its own operations
@@ -254,8 +252,8 @@ def prepare(
 
 
 def _substitute_notes(config: Config) -> Iterator[str]:
-    """Name the faults that replace a script, which a scenario and Maelstrom's schedule cannot follow."""
-    if config.is_scenario or config.system.startswith(MAELSTROM):
+    """Name the faults that replace a script, which needs nodes that report their elections."""
+    if config.is_scenario or drivers.by_name(config.system).command:
         for name in fault_kinds(config) if config.is_scenario else config.faults:
             if name in KINDS and KINDS[name].draw_steps:
                 substitute = name_of(next(KINDS[name].draw(("n1", "n2", "n3"), Random(0))))

@@ -12,8 +12,7 @@ from dataclasses import replace
 from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
-from splitbrain.harness.addons.maelstrom.cluster import tracer_of
-from splitbrain.harness.definition.config.own_code import MAELSTROM
+from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.report.timeline import excerpt
@@ -44,7 +43,7 @@ from splitbrain.harness.store.failure import INVARIANT, Failure
 from splitbrain.harness.store.performed import performed, read_performance
 from splitbrain.harness.store.results import find_results
 
-#: Maelstrom nodes that cannot be traced run on real time. If their run took more than this fraction of its simulated
+#: Simulated nodes that cannot be traced run on real time. If their run took more than this fraction of its simulated
 #: time, they are assumed to wait for timers, and are shrunk like real nodes.
 REAL_TIME_SHARE = 0.5
 
@@ -60,11 +59,11 @@ def shrink(
         return _in_temporary_store(plan, seconds, wanted)
     if stored is None:
         return _in_simulator(plan, seconds, None, wanted) if plan.config.cluster_kind.is_simulated else None
-    # A stored run of simulated nodes is shrunk in memory too, except for Maelstrom nodes with real timers.
+    # A stored run of simulated nodes is shrunk in memory too, unless they have real timers.
     results = find_results(stored.run_dir)
     has_real_timers = (
-        plan.config.system.startswith(MAELSTROM)
-        and isinstance(tracer_of(plan), str)  # a string is the reason why the nodes cannot be traced
+        plan.config.cluster_kind.is_simulated
+        and drivers.by_name(plan.config.system).has_real_timers(plan.config)
         and results is not None
         and results.wall_seconds > REAL_TIME_SHARE * results.sim_seconds
     )
@@ -163,7 +162,7 @@ def _in_simulator(
     if stored is not None and unpack.stored(stored.run_dir / files.HISTORY).exists():
         history = read_history(stored.run_dir / files.HISTORY).lines
         results = find_results(stored.run_dir)
-    default_s = SHRINK_MAELSTROM_S if plan.config.system.startswith(MAELSTROM) else SHRINK_S
+    default_s = SHRINK_MAELSTROM_S if drivers.by_name(plan.config.system).command else SHRINK_S
     shrunk = simulated.shrink(
         plan,
         Budget(seconds or default_s),

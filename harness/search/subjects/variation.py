@@ -6,12 +6,11 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness import clusters
+from splitbrain.harness import clusters, parts
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.obstacles import Cause, Obstacle
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.definition.plan.model import layout_of
 from splitbrain.harness.definition.plan.sweep import Sweep
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.nemesis.live.site_guide import kind_at_site
@@ -27,16 +26,7 @@ def sweep_of(config: Config, explicit: Collection[str], reasons: Mapping[str, st
 
 
 def _built_nodes(config: Config) -> list[str]:
-    """Return the nodes whose images the Compose file builds, other than spared ones; none if it builds all."""
-    if not config.compose_file:
-        return []
-    from splitbrain.harness.addons.compose.project import deployment_of  # noqa: PLC0415 - only with a Compose file
-
-    layout, services = layout_of(config), deployment_of(*config.compose_files).nodes
-    spared = layout.spared_nodes()
-    targets = [node for node in layout.roles if node in services and node not in spared]
-    built = [node for node in targets if services[node].container.is_built]
-    return built if built != targets else []
+    return parts.load("Compose files").built_nodes(config) if config.compose_file else []
 
 
 def _can_inject_disk_faults(config: Config) -> bool:

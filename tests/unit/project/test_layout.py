@@ -83,13 +83,12 @@ def test_no_import_cycle_in_the_harness():
 
 
 def test_no_import_by_name_hides_a_dependency_of_the_harness():
-    """Only a package may import its own modules by name, as that of the commands does, or an optional part."""
+    """Only a package may import its own modules by name, as that of the commands does."""
     by_name = re.compile(r"import_module\(\s*f?\"(splitbrain[\w.]*)")
     hidden = [
         (str(path.relative_to(ROOT)), name)
         for path in sorted((ROOT / "harness").rglob("*.py"))
         for name in by_name.findall(path.read_text())
         if not name.startswith(".".join(("splitbrain", *path.parent.relative_to(ROOT).parts, "")))
-        and name != "splitbrain.harness.addons."
     ]
     assert hidden == []

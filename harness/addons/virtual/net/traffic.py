@@ -1,4 +1,4 @@
-"""The journal of what the hosts of a virtual cluster send, in the format of `harness.addons.maelstrom.journal`.
+"""The journal of what the hosts of a virtual cluster send, in the format of `harness.store.messages`.
 
 A server may encode a secret in ways that masking cannot recognize, so the journal has no contents: only the port, the
 size and a short checksum of each segment. That is enough to see who talked when, and where two runs diverge.

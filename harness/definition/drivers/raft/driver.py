@@ -20,7 +20,6 @@ from typing import Any, Literal
 
 import msgspec
 
-from splitbrain.harness.addons.asyncio.whole_raft import WholeServer
 from splitbrain.harness.definition.config.system_profiles import DISK_ERROR, LARGE_BYTES, POWER_LOSS
 from splitbrain.harness.definition.drivers.base import ClientOptions, Driver, Machine, Outcome, Service
 from splitbrain.harness.definition.drivers.payloads import Payloads
@@ -35,6 +34,7 @@ from splitbrain.harness.definition.drivers.raft.service import RaftService
 from splitbrain.harness.definition.drivers.raft.session import as_failure
 from splitbrain.harness.definition.drivers.raft.tunables import TUNABLES, options_with
 from splitbrain.harness.definition.drivers.raft.watch import InvariantWatch
+from splitbrain.harness.definition.drivers.raft.whole import WholeServer
 from splitbrain.harness.definition.drivers.transport import HasKeyPrefix, Lost, NotSent, Transport
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.seeds import HasRandom

@@ -6,12 +6,12 @@ from unittest import mock
 
 import pytest
 
+from splitbrain.harness.addons.compose.entry_service import entry_service
 from splitbrain.harness.clusters.deployment import HealthCheck, RestartPolicy, from_compose
 from splitbrain.harness.clusters.real import supervisor
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.restarts import AFTER_FAULT_S, Restarts
 from splitbrain.harness.clusters.real.run_loop import cancel
-from splitbrain.harness.commands.init.entry_service import entry_service
 from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.sim.kernel import loop as sim_loop

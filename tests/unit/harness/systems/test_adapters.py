@@ -14,6 +14,7 @@ from splitbrain.harness.commands.measure import Cell, is_served, measure
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.definition.drivers.contract import Aborted, Node, Refused
+from splitbrain.harness.definition.drivers.loading import system_at
 from splitbrain.harness.definition.drivers.options import with_options
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems import adapters
@@ -49,7 +50,7 @@ def test_a_driver_that_is_missing_is_named(monkeypatch):
     for module in ("sql", "postgresql"):
         monkeypatch.delitem(sys.modules, f"{adapters.__name__}.{module}", raising=False)
     with pytest.raises(SetupError, match=r"needs the package psycopg; pip install .*\[databases\]"):
-        adapters.system_at("postgresql")
+        system_at("postgresql")
     monkeypatch.undo()
     importlib.import_module(f"{adapters.__name__}.postgresql")
 
@@ -132,7 +133,7 @@ class Answering(Http):
     ],
 )
 def test_only_the_404_of_a_missing_key_reads_as_absent(name, absent, other):
-    system = adapters.system_at(name)
+    system = system_at(name)
     assert system.read(Answering(404, absent), "k") is None
     with pytest.raises(BadStatus):
         system.read(Answering(404, other), "k")
@@ -142,7 +143,7 @@ def test_only_the_404_of_a_missing_key_reads_as_absent(name, absent, other):
 def test_a_mongodb_cas_that_matches_nothing_is_a_mismatch_only_if_a_read_confirms_it(
     linearizable_read, is_mismatch
 ):
-    system = adapters.system_at("mongodb")
+    system = system_at("mongodb")
     system._update_if = lambda *_: False
     system.read = lambda *_: linearizable_read
     if is_mismatch:
@@ -154,7 +155,7 @@ def test_a_mongodb_cas_that_matches_nothing_is_a_mismatch_only_if_a_read_confirm
 
 @pytest.mark.parametrize("linearizable_read", [1, 2])
 def test_a_mongodb_cas_to_the_same_value_is_decided_by_a_read(linearizable_read):
-    system = adapters.system_at("mongodb")
+    system = system_at("mongodb")
     system._update_if = lambda *_: True
     system.read = lambda *_: linearizable_read
     assert system.cas(None, "k", 1, 1) == (linearizable_read == 1)
@@ -183,7 +184,7 @@ def test_nats_digests_leave_out_empty_streams(monkeypatch):
     ]
     monkeypatch.setattr(Http, "ask", lambda *_: {"account_details": [{"stream_detail": streams}]})
     node = Node("n1", "127.0.0.1", "/data", {})
-    assert adapters.system_at("nats:Durable").digests(node) == {"log 7": "noon"}
+    assert system_at("nats:Durable").digests(node) == {"log 7": "noon"}
 
 
 @pytest.mark.parametrize(
@@ -195,12 +196,12 @@ def test_nats_digests_leave_out_empty_streams(monkeypatch):
     ],
 )
 def test_nats_snapshot_transfer_is_a_completed_catchup(line, is_transfer):
-    patterns = adapters.system_at("nats").snapshot_patterns
+    patterns = system_at("nats").snapshot_patterns
     assert any(re.search(pattern, line) for pattern in patterns) == is_transfer
 
 
 def test_etcd_keeps_few_entries_only_with_frequent_snapshots():
-    etcd = adapters.system_at("etcd")
+    etcd = system_at("etcd")
     assert etcd.environment == {}
     assert with_options(etcd, {"snapshot_count": 5}).environment == {
         "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": "5"
@@ -247,7 +248,7 @@ def test_no_server_calls_home(name, setting):
 
 def test_a_redirect_of_vault_is_no_refusal():
     """A standby falls back to it after a forwarded request has failed, which may have taken effect."""
-    assert not adapters.system_at("openbao:Vault").is_refusal(BadStatus(307, b""))
+    assert not system_at("openbao:Vault").is_refusal(BadStatus(307, b""))
 
 
 def mongodb_with(monkeypatch, commits, statement=None):
@@ -260,7 +261,7 @@ def mongodb_with(monkeypatch, commits, statement=None):
         label and module.PyMongoError("commit", error_labels=[label]) for label in commits
     ]
     db.splitbrain.keys.update_one.side_effect = statement
-    return adapters.system_at("mongodb"), db, db.splitbrain.keys.update_one
+    return system_at("mongodb"), db, db.splitbrain.keys.update_one
 
 
 UNKNOWN, TRANSIENT = "UnknownTransactionCommitResult", "TransientTransactionError"
@@ -296,7 +297,7 @@ def test_a_mongodb_commit_stays_unknown_if_its_last_attempt_reaches_no_server(mo
 
 
 def test_a_consul_renewal_stays_unknown_if_its_confirmation_reaches_no_server():
-    system, consul = adapters.system_at("consul"), mock.Mock()
+    system, consul = system_at("consul"), mock.Mock()
     consul.ask.side_effect = [None, system.refusals[0]("no server")]
     with pytest.raises(OSError, match="no server") as raised:
         system.keep_alive(consul, "lease")
@@ -322,7 +323,7 @@ def test_cockroachdb_is_initialized_once_and_reserves_no_ballast(tmp_path, respo
     for name, script in (("cockroach", f"echo $1 >> calls; {response}"), ("sleep", "")):
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
-    server, init = adapters.system_at("cockroachdb").start(Node("n1", "a", "", {"n1": "a"}))
+    server, init = system_at("cockroachdb").start(Node("n1", "a", "", {"n1": "a"}))
     for _ in range(2):
         subprocess.run(init, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=True)
     assert (tmp_path / "calls").read_text() == "init\n"

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from splitbrain.adapters import BadStatus, CommandSystem, HttpSystem
-from splitbrain.harness.commands.isolation_check import compare_levels
+from splitbrain.harness.systems.isolation_check import compare_levels
 from tests.support.external.outcomes import adapter, perform
 
 

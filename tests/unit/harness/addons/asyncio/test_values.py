@@ -9,12 +9,12 @@ import sys
 import pytest
 
 import splitbrain
+from splitbrain.harness.addons.asyncio.declaration import configure
 from splitbrain.harness.addons.asyncio.scenario import run
 from splitbrain.harness.addons.asyncio.scenario.observer import ScenarioObserver
 from splitbrain.harness.addons.asyncio.scenario.runner import ScenarioRunner
 from splitbrain.harness.addons.asyncio.scenario.variables import VariableRecorder, WatchList
 from splitbrain.harness.addons.asyncio.scenario_failure import explain
-from splitbrain.harness.search.subjects.settings import configure
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
 
 
