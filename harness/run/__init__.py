@@ -8,8 +8,9 @@ runner, context             the phases of a run, and the state that they share
 worker, load                the clients, and the operations that they perform
 generated_load              operations that a generator chooses during the run
 conducted_load              operations that the user's async test requests during the run
-injector, pace, roles       the faults, their timing on real nodes, and their targets in a replay
+faults/                     injects and heals the faults, each at its time
 recovery                    liveness and the final reads, with `settling` and `write_probe`
 prefix_checker, progress    checks and reports during the run
+checks/                     judges the finished run
 calibration                 measures a system's recovery times before its first run
 """

@@ -8,8 +8,8 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.drivers.base import Client, ClientOptions
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import Components
-from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.checks.design import Design, design_of
+from splitbrain.harness.run.faults.activity import Activity
 from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.recorder import Recorder

@@ -30,7 +30,7 @@ from splitbrain.harness.run.checks.base import merged
 from splitbrain.harness.run.checks.budget import may_end_load
 from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.run.context import RunContext
-from splitbrain.harness.run.injector import Injector
+from splitbrain.harness.run.faults.injector import Injector
 from splitbrain.harness.run.work_limit import POLL_S
 
 OVERTIME_S = 15.0  # for the final phase, after the deadline

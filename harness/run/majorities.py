@@ -30,7 +30,7 @@ from splitbrain.harness.definition.plan.model import has_leader
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
-from splitbrain.harness.run.injector import Injector
+from splitbrain.harness.run.faults.injector import Injector
 from splitbrain.harness.store.facts import BARE_MAJORITY, FaultRecord, LateMajority, Recovery
 from splitbrain.nemesis.plan.faults import Partition
 from splitbrain.nemesis.plan.grudges import majority

@@ -24,7 +24,7 @@ from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.run.injector import Injector
+from splitbrain.harness.run.faults.injector import Injector
 from splitbrain.harness.run.load import PlannedLoad
 from splitbrain.harness.run.recovery import FinalPhase
 from tests.support import payments

@@ -261,9 +261,9 @@ def _with_client_roles(plan: Plan, result: Results | None) -> Plan:
     """Reassign clients to nodes in a plan whose first faults were removed, so that each client's node keeps its role.
 
     Without those faults the run's first leader stays in office. The remaining faults are aimed by role
-    (`harness.run.roles`), so they now hit other nodes. The clients of the first leader and of the leader at the first
-    remaining fault swap nodes, so that the faults affect the same clients as before. A recording does that
-    when it starts.
+    (`harness.run.faults.roles`), so they now hit other nodes. The clients of the first leader and of the leader at the
+    first remaining fault swap nodes, so that the faults affect the same clients as before. A recording does that when
+    it starts.
     """
     if result is None or plan.is_recording or not plan.faults or plan.faults[0].leader is None:
         return plan

@@ -17,7 +17,7 @@ from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.harness.definition.config import Config, ScenarioConfig
 from splitbrain.harness.definition.config.flags import command_of
-from splitbrain.harness.run.roles import Roles
+from splitbrain.harness.run.faults.roles import Roles
 from splitbrain.harness.search.nightly import night as nights
 from splitbrain.harness.search.nightly import recheck
 from splitbrain.harness.search.reproduce.evidence import Evidence

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.run.episodes import Episodes
+from splitbrain.harness.run.faults.episodes import Episodes
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.live.member_steps import MemberSteps

@@ -17,7 +17,7 @@ NO_EFFECT = Evidence("unproved", ("it met no message, disk call or process",))
 
 
 class CountingProver:
-    """A `harness.run.injector.FaultProver` that compares counters before and after a fault, without ever yielding."""
+    """A `injector.FaultProver` that compares counters before and after a fault, without ever yielding."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -19,7 +19,8 @@ from splitbrain.harness.addons.asyncio.scenario.context import Test
 from splitbrain.harness.addons.asyncio.scenario.effects import CountingProver
 from splitbrain.harness.addons.asyncio.sim.world import World
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.injector import Injector
+from splitbrain.harness.run.faults import exact
+from splitbrain.harness.run.faults.injector import Injector
 from splitbrain.harness.store.events import NEMESIS
 from splitbrain.harness.store.fault_events import FaultJournal
 from splitbrain.nemesis.plan.composition import kinds_in, parse
@@ -105,14 +106,12 @@ class ScenarioFaults:
     Attributes:
         events: the planned faults. `choose` returns them once the test has added its nodes and first awaits.
         injector: injects and heals them, and reports each step to the method `record`.
-        unanswered_ns: always None; it exists only because the injector reads it from its journal.
     """
 
     def __init__(
         self, world: World, choose: Callable[[], FaultPlan], observer: Observer | None = None
     ) -> None:
         self.events: FaultPlan = ()
-        self.unanswered_ns: int | None = None
         self._world = world
         self._choose = choose
         self._observer = observer
@@ -150,7 +149,7 @@ class ScenarioFaults:
                 )
         if self.events:  # otherwise skip healing, which would restart nodes that exited on their own
             self.injector = Injector(self._world, self, self.events, prover=CountingProver(self._world))
-            await self.injector.perform(self._sleep_until)
+            await exact.perform(self.injector, self._sleep_until)
             await self.injector.heal_all()
 
     async def _sleep_until(self, at_us: int) -> None:

@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 
-from splitbrain.harness.run import pace
+from splitbrain.harness.run.faults import pace
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Kill

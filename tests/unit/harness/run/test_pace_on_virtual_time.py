@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from splitbrain.harness.run.pace import Pace
+from splitbrain.harness.run.faults.pace import Pace
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Pause

@@ -105,7 +105,7 @@ def test_faults_that_end_with_an_error_are_no_pass(tmp_path, monkeypatch):
     async def broken(*_args):
         raise RuntimeError("the injector is broken")
 
-    monkeypatch.setattr("splitbrain.harness.run.injector.Injector.start", broken)
+    monkeypatch.setattr("splitbrain.harness.run.faults.injector.Injector.start", broken)
 
     @on_raft(tmp_path, faults=["kill"])
     async def test(sim):

@@ -20,7 +20,7 @@ from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.run.checks.logs import check_node_logs
 from splitbrain.harness.run.checks.workload import check_workload
-from splitbrain.harness.run.roles import Roles
+from splitbrain.harness.run.faults.roles import Roles
 from splitbrain.harness.search.subjects import fitting
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.nemesis.plan.faults import Custom, DiskDamage, PowerLoss, Upgrade

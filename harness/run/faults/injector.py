@@ -8,32 +8,21 @@ injection and heal is recorded in the history, like a client's operation, and in
 A *probe* checks that a fault is really active. Its evidence *proves* the fault, *refutes* it, or leaves it unproved.
 Probes run concurrently, so they do not delay the plan. An `Impact` is the nemesis's account of what a fault changed.
 
-In the simulator, faults come exactly at their planned times. On real nodes an injection takes a while, so `pace` shifts
-them; a fault that could only come after the end of the load is skipped. A replay on real nodes injects all faults in
-their recorded order. If another node leads than in the recorded run, the module `roles` swaps the targets to match.
-
 Errors of the nemesis, faults that a probe refutes, and faults that a replay has to skip end up in `Injector.problems`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import dataclasses
-import math
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Literal, Protocol, TypeVar
 
 import msgspec
 
-from splitbrain.harness.run.activity import Activity
-from splitbrain.harness.run.episodes import Episodes
-from splitbrain.harness.run.pace import ApplicationPace, Pace
-from splitbrain.harness.run.plan_clock import PlanClock
-from splitbrain.harness.run.roles import Roles
+from splitbrain.harness.run.faults.activity import Activity
 from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.harness.store.fault_events import NOT_INJECTED
 from splitbrain.harness.store.node_events import NodeEvent
@@ -41,26 +30,19 @@ from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Evidence, PendingProof, Prover, Verdict, merge
 from splitbrain.nemesis.live.reactive import Reactor, SiteHit
 from splitbrain.nemesis.plan.descriptions import describe
-from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN
 from splitbrain.nemesis.plan.faults import Hold, name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.targeting import without_nodes
-from splitbrain.nemesis.plan.timing import Timing
 from splitbrain.nemesis.sites import SiteTarget
 from splitbrain.nemesis.target import ACTIVITY, ClusterEvent, EventTarget, OutputTarget, Target
 
 EVENTS_MAX = 20_000
-LATE_MS_MAX = 250  # a fault that is at most this late is still injected, even if it must be healed at once
 PROOF_WAIT_S_MAX, PROOF_POLL_S = 3.0, 0.01  # how long a heal may wait for the fault's probe
 AFTERMATH_MS = 1_000.0  # cluster events within this time after a heal still count as caused by the fault
-#: A recording waits this long for a slow injection or heal, and for an election at least this long.
-STEP_WAIT_MS, ELECTION_WAIT_MS = 10_000, 4_000
-ELECTION_WAIT_FACTOR = 3  # on the time that the election took in the recorded run
 NS_PER_MS = 1_000_000
 
 T = TypeVar("T")
-SleepUntil = Callable[[int], Awaitable[None]]
 
 
 class TimedTarget(Target, Protocol):
@@ -71,13 +53,7 @@ class TimedTarget(Target, Protocol):
 
 
 class Journal(Protocol):
-    """The part of a history recorder that the injector uses.
-
-    Attributes:
-        unanswered_ns: the time since which clients have been waiting without any response; None if they are not.
-    """
-
-    unanswered_ns: int | None
+    """The part of a history recorder that the injector uses."""
 
     def record(self, process: str, type_: Literal["info"], f: str, /, *, value: Any) -> object:
         """Record an event of the nemesis."""
@@ -97,19 +73,17 @@ class FaultProver(Protocol):
 
 
 class Injector:
-    """Drives the nemesis through one run of a cluster or a scenario.
+    """Drives the nemesis through one run. A scheduler tells it when to start and stop each fault.
 
     Args:
         cluster: the target of the faults.
         recorder: receives each injection and heal.
         planned: the faults of the plan.
-        timing: the system's failover and restart times, if the plan was made for them.
-        is_paced: whether the run is on real time, in which an injection takes a while; see `pace`.
+        needs_traffic: whether a network fault is proved only by a packet of the system.
         prover: collects the evidence of each fault; by default with probes.
         roles: the role of each node, such as "api" or "db", if the system is an application with several roles.
         covered_sites: see `Config.covered_sites`.
         follows_elections: see `Plan`. Faults are then armed with the last known leader, without a poll for each.
-        has_deadlines, maps_leaders: see `Plan`.
 
     Attributes:
         nemesis: applies the faults to the cluster.
@@ -120,29 +94,26 @@ class Injector:
         events: the first `EVENTS_MAX` events of the cluster.
         steps_in_flight: how many planned faults are being injected or healed right now.
         kills: an event for each node that a fault killed.
+        reactor: arms the reactive faults.
+        leader: the last node that became the leader.
+        on_leader_change: functions that are called once, when another node does.
         leader_changes: how often another node became the leader; None while no leader was seen.
     """
 
-    def __init__(  # noqa: PLR0913 - options by keyword
+    def __init__(
         self,
         cluster: TimedTarget,
         recorder: Journal,
         planned: Sequence[FaultEvent],
-        timing: Timing | None = None,
         *,
-        is_paced: bool = False,
+        needs_traffic: bool = False,
         prover: FaultProver | None = None,
         roles: Mapping[str, str] | None = None,
         covered_sites: str = "",
         follows_elections: bool = False,
-        has_deadlines: bool = False,
-        maps_leaders: bool = False,
     ) -> None:
-        self._maps_leaders = maps_leaders
-        self._is_paced, self._has_deadlines = is_paced, has_deadlines
-        self._node_roles = roles or {}  # of an application; unrelated to `Roles`, which is about who leads
+        self._node_roles = roles or {}
         self.kills: list[NodeEvent] = []
-        self._timing = timing
         self.steps_in_flight = 0
         self.nemesis = Nemesis(cluster)
         self.faults = [FaultRecord(event) for event in planned]
@@ -151,24 +122,23 @@ class Injector:
         self._recorder = recorder
         self.events: list[ClusterEvent] = []
         self.leader_changes: int | None = None
-        self._leader: str | None = None
+        self.leader: str | None = None
         self.activity = Activity(cluster.now_ns)
-        self._replay_targets = Roles(cluster.nodes)
-        self._on_leader_change: list[Callable[[], None]] = []
+        self.on_leader_change: list[Callable[[], None]] = []
         self._pending_proofs: dict[str, PendingProof] = {}  # of the active faults, by event ID
-        self._prover = prover or Prover(cluster, self.nemesis, self._now_ms, needs_traffic=is_paced)
-        self._reactor = Reactor(
+        self._prover = prover or Prover(cluster, self.nemesis, self.now_ms, needs_traffic=needs_traffic)
+        self.reactor = Reactor(
             self._inject_triggered,
             self._heal_triggered,
             self._last_leader if follows_elections else cluster.leader,
-            self._now_ms,
+            self.now_ms,
             covered_sites,
             is_guided=any(event.when and event.when.guided for event in planned),
         )
-        self.site_guide = self._reactor.guide
+        self.site_guide = self.reactor.guide
 
     async def _last_leader(self) -> str | None:
-        return self._leader
+        return self.leader
 
     def listen(self) -> None:
         """Subscribe to the cluster's events, and keep `activity` up to date; call it before the nodes start."""
@@ -181,9 +151,9 @@ class Injector:
             for record in self.faults
             if (when := record.event.when)
         ):
-            self.activity.listeners.append(self._reactor.on_event)
+            self.activity.listeners.append(self.reactor.on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
-            self._cluster.watch_sites(self._reactor.on_visit)
+            self._cluster.watch_sites(self.reactor.on_visit)
 
     async def follow_startup(self, open_cluster: Callable[[], Awaitable[None]]) -> None:
         """Open the cluster. That restarts its clock, so the events of the startup are moved before time 0."""
@@ -208,149 +178,25 @@ class Injector:
         hits = Counter(
             record.pinned.when.site for record in self.faults if record.pinned and record.pinned.when
         )
-        return {site: hits[site] for site in self._reactor.census.sites()}
-
-    async def perform(
-        self,
-        sleep_until: SleepUntil,
-        until_ms: float = 0.0,
-        wait_for_recovery: Callable[[], Awaitable[None]] | None = None,
-    ) -> None:
-        """Inject and heal as planned.
-
-        On real nodes, delayed faults may run until `until_ms`, and `wait_for_recovery` separates the `episodes`.
-        """
-        if self._is_paced:
-            # A plan that was written by hand has no restart time, and may need its faults to come during an outage.
-            pace_class = (
-                ApplicationPace if self._node_roles and self._timing and self._timing.restart_ms else Pace
-            )
-            pace = pace_class(
-                self.start, self.stop, self._now_ms, self._silent_ms, self._wait_for_proof, self._timing
-            )
-            if wait_for_recovery and any(record.event.episode for record in self.faults):
-                await self._perform_with_episodes(pace, until_ms, wait_for_recovery)
-            else:
-                await pace.perform(tuple(self.faults), until_ms)
-            return
-        for at_ms, is_injection, record in self._steps():
-            await sleep_until(at_ms * 1000)
-            if is_injection:
-                record.is_late = self._is_late(record.event)
-            if record.is_late:
-                continue
-            if is_injection:
-                await self.start(record)
-            else:
-                await self.stop(record)
-
-    @contextlib.contextmanager
-    def keeping_deadlines(self) -> Iterator[None]:
-        """Meanwhile, inject the armed faults whose events are overdue, if there are deadlines."""
-        with contextlib.ExitStack() as stack:
-            if self._has_deadlines:
-                failover_ms = max(FAILOVER_MS_MIN, self._timing.failover_ms) if self._timing else math.inf
-                stack.callback(asyncio.create_task(self._reactor.keep_deadlines(failover_ms)).cancel)
-            yield
-
-    async def _perform_with_episodes(
-        self, pace: Pace, until_ms: float, wait_for_recovery: Callable[[], Awaitable[None]]
-    ) -> None:
-        episodes = Episodes(
-            start=self.start,
-            stop=self.stop,
-            is_triggered=lambda record: self._reactor.is_triggered(record.event),
-            give_up_waiting=lambda records: (
-                self._has_deadlines and self._reactor.give_up_waiting(record.event for record in records)
-            ),
-            wait_for_members=self.nemesis.wait_for_members,
-            wait_for_recovery=wait_for_recovery,
-            now_ms=self._now_ms,
-            end_ms=max(until_ms, *(record.event.stop_ms for record in self.faults)),
-        )
-        others = [record for record in self.faults if not record.event.episode]
-        paced = asyncio.create_task(pace.perform(others, until_ms))
-        try:
-            await episodes.perform([record for record in self.faults if record.event.episode])
-            await paced
-        finally:
-            paced.cancel()
-            await asyncio.wait([paced])
-
-    async def in_recorded_roles(self, nodes: Sequence[str]) -> tuple[str, ...]:
-        """Reorder the clients' nodes, so that the clients of the first recorded leader use the current one."""
-        if recorded := next((record.event.leader for record in self.faults if record.event.leader), None):
-            self._replay_targets.follow(recorded, self._leader or await self._cluster.leader())
-        mapped = self._replay_targets.counterparts(nodes)
-        return mapped if set(mapped) == set(nodes) else tuple(nodes)
-
-    async def replay(self, clock: PlanClock, load_end_ms: float, *, is_recording: bool) -> None:
-        """Inject and heal in the recorded order.
-
-        A step that is behind schedule still waits for half of the recorded pause after the step before it. In a
-        recording, the clock stops for a slow step, and for an election that is later than it was.
-        """
-        previous_planned_ms, last_step_ms = 0, 0.0
-        for at_ms, is_injection, record in self._steps():
-            earliest_ms = last_step_ms + (at_ms - previous_planned_ms) / 2
-            await clock.sleep_until(int(1000 * max(at_ms, earliest_ms)))
-            previous_planned_ms, last_step_ms = at_ms, self._now_ms() - clock.stopped_us / 1000
-            if is_injection:
-                record.is_late = last_step_ms > max(load_end_ms, at_ms + LATE_MS_MAX)
-            if record.is_late:
-                continue
-            if is_recording:
-                clock.add_barrier("step", max(0.0, at_ms + LATE_MS_MAX / 2 - last_step_ms), STEP_WAIT_MS)
-            election = f"election after {record.event.id}"
-            if is_injection:
-                record.event = self._replay_targets.aim(record.event, self._leader)
-                if (failover_ms := record.event.failover_ms) is not None:
-                    clock.add_barrier(
-                        election, failover_ms, max(ELECTION_WAIT_MS, ELECTION_WAIT_FACTOR * failover_ms)
-                    )
-                    self._on_leader_change.append(partial(clock.remove_barrier, election))
-                await self.start(record)
-            else:
-                clock.remove_barrier(election)
-                await self._wait_for_proof(record)
-                await self.stop(record)
-            clock.remove_barrier("step")
-        if late := sum(record.is_late for record in self.faults):
-            self.problems.append(
-                f"the replay could not inject {late} of its faults before the load ended; run it on a less busy machine"
-            )
-
-    def _steps(self) -> list[tuple[int, int, FaultRecord]]:
-        """Return (time, 1 to inject or 0 to heal, fault) in order; at equal times a heal comes first."""
-        steps = [(record.event.start_ms, 1, record) for record in self.faults]
-        steps += [(record.event.stop_ms, 0, record) for record in self.faults]
-        return sorted(steps, key=lambda step: step[:2])
-
-    def _is_late(self, event: FaultEvent) -> bool:
-        """Whether a fault's whole interval has passed, and its start is more than `LATE_MS_MAX` overdue."""
-        lasts_ms = event.stop_ms - event.start_ms
-        return lasts_ms > 0 and self._now_ms() >= max(event.stop_ms, event.start_ms + LATE_MS_MAX)
+        return {site: hits[site] for site in self.reactor.census.sites()}
 
     async def start(self, record: FaultRecord) -> None:
         """Inject a fault, or arm it."""
-        if self._maps_leaders and record.event.leader is not None:
-            leader = self._leader or await self._cluster.leader()
-            record.event = self._replay_targets.aim(record.event, leader)
-        now_ms = round(self._now_ms())
-        record.leader, record.requested_ms = self._leader, (now_ms, max(now_ms, record.event.stop_ms))
+        now_ms = round(self.now_ms())
+        record.leader, record.requested_ms = self.leader, (now_ms, max(now_ms, record.event.stop_ms))
         if record.event.when is not None:  # a reactive fault; `when` is its trigger
             record.description = f"{record.kind} on {record.event.when.on}"
-            await self._reactor.arm(record.event)
+            await self.reactor.arm(record.event)
         else:
             # A recording has the injections that an election triggered as planned faults.
-            await self._count_in_flight(self._inject(record, record.event.leader and self._leader))
+            await self._count_in_flight(self._inject(record, record.event.leader and self.leader))
 
     async def stop(self, record: FaultRecord) -> None:
         """Heal a fault, or disarm it."""
         if record.requested_ms is not None:
-            record.requested_ms = record.requested_ms[0], round(self._now_ms())
+            record.requested_ms = record.requested_ms[0], round(self.now_ms())
         if record.event.when is not None:
-            record.set_off = await self._count_in_flight(self._reactor.disarm(record.event))
+            record.set_off = await self._count_in_flight(self.reactor.disarm(record.event))
         else:
             await self._count_in_flight(self._heal(record))
 
@@ -363,7 +209,7 @@ class Injector:
 
     async def heal_all(self) -> None:
         """Disarm all reactive faults, and heal all active ones."""
-        await self._reactor.disarm_all()
+        await self.reactor.disarm_all()
         proofs, self._pending_proofs = self._pending_proofs, {}
         for proof in proofs.values():
             await self._prover.before_heal(proof)
@@ -406,8 +252,8 @@ class Injector:
         self._recorder.record("nemesis", "info", f, value=msgspec.to_builtins(event.fault))
         injected = await self.nemesis.inject(event, trigger=trigger)
         # If a thread's visit to a site triggered the fault, keep a plan entry that repeats exactly this injection.
-        if (hit := self._reactor.hits.get(event.id)) is not None:
-            record.pinned = msgspec.structs.replace(hit.pinned, leader=self._leader)
+        if (hit := self.reactor.hits.get(event.id)) is not None:
+            record.pinned = msgspec.structs.replace(hit.pinned, leader=self.leader)
             injected = msgspec.structs.replace(injected, details={**injected.details, **_details_of(hit)})
         record.description = injected.description
         self._note_errors(injected.errors)
@@ -425,7 +271,7 @@ class Injector:
                 nodes = self._cluster.nodes
                 record.cut_off = tuple(node for node in nodes if _is_cut_off(node, injected.impact, nodes))
                 # `hit_leader` means that a failover must follow. A fault at a site may be too short for one.
-                record.hit_leader = hit is None and self._leader in record.cut_off
+                record.hit_leader = hit is None and self.leader in record.cut_off
             record.evidence = _evidence_in(injected.details, is_transfer=is_transfer)
         value = {"event": event.id, "description": injected.description, **injected.details}
         # A write of the network that failed for another fault is repeated here, and says nothing about this one.
@@ -464,7 +310,7 @@ class Injector:
         return re.sub(r"\bn\d+\b", with_role, text)
 
     async def _inject_triggered(self, event: FaultEvent, node: str | None) -> None:
-        record = FaultRecord(event, leader=self._leader, pinned=event if node is None else None)
+        record = FaultRecord(event, leader=self.leader, pinned=event if node is None else None)
         self.faults.append(record)
         await self._inject(record, node)
 
@@ -473,7 +319,7 @@ class Injector:
         if record is not None:
             if record.is_unaimed:
                 record.pinned = msgspec.structs.replace(
-                    event, stop_ms=max(event.start_ms + 1, round(self._now_ms()))
+                    event, stop_ms=max(event.start_ms + 1, round(self.now_ms()))
                 )
             await self._heal(record)
 
@@ -491,35 +337,30 @@ class Injector:
         if len(self.events) < EVENTS_MAX:
             self.events.append(event)
         if event.kind == "leader":
-            is_change = self._leader not in (None, event.node)
+            is_change = self.leader not in (None, event.node)
             self.leader_changes = (self.leader_changes or 0) + (1 if is_change else 0)
-            self._leader = event.node
-            while is_change and self._on_leader_change:
-                self._on_leader_change.pop()()
+            self.leader = event.node
+            while is_change and self.on_leader_change:
+                self.on_leader_change.pop()()
         self.activity.on_event(event)
-        self._reactor.on_event(event)
+        self.reactor.on_event(event)
 
     def _count_events(self, start_ns: int, stop_ns: int) -> dict[str, int]:
         """Count the cluster's events by kind, during a fault and its aftermath."""
         start_ms, stop_ms = start_ns / NS_PER_MS, stop_ns / NS_PER_MS + AFTERMATH_MS
         return dict(sorted(Counter(e.kind for e in self.events if start_ms <= e.at_ms <= stop_ms).items()))
 
-    async def _wait_for_proof(self, record: FaultRecord) -> None:
+    async def wait_for_proof(self, record: FaultRecord) -> None:
         """Wait for the fault's probe to confirm it, unless a fault of this kind was confirmed already."""
         proof = self._pending_proofs.get(record.event.id)
         proved_kinds = {other.kind for other in self.faults if other.evidence.verdict == "proved"}
         if proof is None or proof.probing is None or record.kind in proved_kinds:
             return
-        until_ms = self._now_ms() + PROOF_WAIT_S_MAX * 1000
-        while not (proof.probing.done() or proof.is_proved or self._now_ms() > until_ms):
+        until_ms = self.now_ms() + PROOF_WAIT_S_MAX * 1000
+        while not (proof.probing.done() or proof.is_proved or self.now_ms() > until_ms):
             await asyncio.wait([proof.probing], timeout=PROOF_POLL_S)
 
-    def _silent_ms(self) -> float:
-        """Return how long clients have been waiting without any response."""
-        since_ns = self._recorder.unanswered_ns
-        return 0.0 if since_ns is None else self._now_ms() - since_ns / NS_PER_MS
-
-    def _now_ms(self) -> float:
+    def now_ms(self) -> float:
         return self._cluster.now_ns() / NS_PER_MS
 
 

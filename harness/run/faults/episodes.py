@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.run.pace import Step
+from splitbrain.harness.run.faults.pace import Step
 from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Membership
 
