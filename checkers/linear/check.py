@@ -12,6 +12,8 @@ algorithms run from the cheapest to the most general, and each passes the keys t
     counts        counters that lose updates or go backwards (`checkers.linear.column_shortcuts`)
     search        the general search, interpreted or compiled (`checkers.linear.search`)
 
+An algorithm that refutes a key records a `checkers.linear.refutations.Refutation`, which explains itself.
+
 Cost is counted in *configurations* (also called steps), the nodes of a search. The `Budget` limits the whole check,
 and each search gets a share of it as a `Meter`. A `Problem` is one key's operations, encoded for a search.
 
@@ -26,7 +28,6 @@ Rules
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -40,9 +41,9 @@ from splitbrain.checkers.compiled.zones import FITS, VIOLATION
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.events import part_of, prefers_columns
 from splitbrain.checkers.history.values import KEY_CHARS, show
-from splitbrain.checkers.linear import easy_keys
+from splitbrain.checkers.linear import easy_keys, refutations
 from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_events
-from splitbrain.checkers.linear.intervals import Stale, refute
+from splitbrain.checkers.linear.intervals import refute
 from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem, groups_of
 from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, search
@@ -65,7 +66,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linear import column_shortcuts, containers, revisions
+    from splitbrain.checkers.linear import revisions
     from splitbrain.checkers.linear.explain import Explanation
 
 #: The step limit of the interpreted search, before the model's states are tabulated for the compiled one.
@@ -116,29 +117,14 @@ class Check:
         self.spent = 0  # configurations
         #: The algorithms that decided a key, as an ordered set.
         self.algorithms: dict[str, None] = {}
-        #: The keys that are not linearizable, with the outcome of the search that refuted them, if one did.
-        self.failing: dict[Hashable, Outcome | None] = {}
+        #: The keys that are not linearizable, each with the evidence of the algorithm that refuted it.
+        self.failing: dict[Hashable, refutations.Refutation] = {}
         self.undecided: dict[Hashable, Outcome] = {}
         #: The operations by key. With `columns`, this is filled on demand.
         self.groups: dict[Hashable, list[Operation]] = {}
         self.columns: ObjectColumns | None = None
-        #: For each key that the zones algorithm refuted, the two values that clash.
-        self.clashes: dict[Hashable, Column] = {}
         #: The result of the zones algorithm, by key number: `FITS` (linearizable), `VIOLATION`, or else undecided.
         self.status = full(0, 0)
-        #: The evidence of the interval, container and revision checks, for the keys that each refuted.
-        self.stale: dict[Hashable, Stale] = {}
-        self.container_results: dict[Hashable, containers.Found] = {}
-        self.misordered: dict[Hashable, revisions.Found] = {}
-        self.miscounts: dict[Hashable, column_shortcuts.Miscount] = {}
-        #: For a long key of strings, an excerpt that is not linearizable by itself.
-        self.excerpts: dict[Hashable, list[Operation]] = {}
-        #: For each key that the graph checker refuted, the operation whose completion it could not pass.
-        self.blocked: dict[Hashable, Operation] = {}
-        #: For a key that was refuted even by a more lenient model (see `_by_sizes`), that model.
-        self._lenient_models: dict[Hashable, Model] = {}
-        #: For a set that was refuted by one of its elements, the operations on that element.
-        self._failing_elements: dict[Hashable, list[Operation]] = {}
         self.notes: list[str] = []
         #: The verified orders of keys that were searched operation by operation.
         self.proofs: dict[Hashable, Sequence[Operation]] = {}
@@ -243,8 +229,7 @@ class Check:
             self.algorithms |= elements.algorithms
             if elements.failing:
                 element = next(iter(elements.failing))
-                self.failing[key] = None
-                self._failing_elements[key] = parts[element]
+                self.failing[key] = refutations.OfElement(parts[element])
             elif elements.undecided:
                 self.undecided[key] = next(iter(elements.undecided.values()))
         return remaining
@@ -308,8 +293,8 @@ class Check:
             is_long = self.columns.size(key) > SHORT_HISTORY_MAX
             if is_long and (found := miscount(self.columns, key, returns_new=bool(self.model.returns_new))):
                 self.algorithms.setdefault("counts")
-                self.failing[key], self.miscounts[key] = None, found
-        return [key for key in keys if key not in self.miscounts]
+                self.failing[key] = refutations.ByCounts(found)
+        return [key for key in keys if key not in self.failing]
 
     def search_all(self, keys: Sequence[Hashable]) -> None:
         """Give each key a short search, then the undecided ones a full search, unless a key has already failed."""
@@ -318,7 +303,7 @@ class Check:
             if self.failing and self.algorithm == "auto":
                 steps_left -= self._search_briefly(key, steps_left)
             elif not self._by_straight_search(key) and not self._by_sizes(key):
-                self._search(key, *self._first_search(key))
+                self._search(key, *self.first_search(key))
         for key in [key for key in keys if key in self.undecided]:
             if not self.failing or self.algorithm != "auto":
                 self._search(key, self.budget.configurations, self.compiled)
@@ -392,7 +377,7 @@ class Check:
         self.spent += meter.used
         if outcome.valid is False:
             self._record_outcome(key, outcome)
-            self._lenient_models[key] = counting_model
+            self.failing[key] = refutations.ByLenientModel(counting_model, outcome)
             return True
         # Then try to find a linearization for the real model.
         meter = self._meter(key, self.budget.configurations // 4)
@@ -412,8 +397,10 @@ class Check:
                 self.algorithms.setdefault("zones")
             if status == VIOLATION:
                 # `clash` has three entries for each key: the reason, and then the two values.
-                self.clashes[key] = solution.clash[3 * number + 1 : 3 * number + 3]
-                self.failing[key] = None
+                values = solution.clash[3 * number + 1 : 3 * number + 3]
+                self.failing[key] = refutations.ByZones(
+                    values, is_long=columns.size(key) > _EXPLAINED_WHOLE_MAX
+                )
             elif status != FITS:
                 remaining.append(key)
         return remaining
@@ -427,18 +414,17 @@ class Check:
         for number, stale in refuted.items():
             key = self.columns.keys[number]
             self.algorithms.setdefault("intervals")
-            self.failing[key] = None
-            self.stale[key] = stale
-        return [key for key in remaining if key not in self.stale]
+            self.failing[key] = refutations.ByIntervals(stale, is_short=self.count <= SHORT_HISTORY_MAX)
+        return [key for key in remaining if key not in self.failing]
 
     def operations(self, key: Hashable) -> list[Operation]:
         """Return the operations of a key, which are made on first use."""
         if key not in self.groups:
             assert self.columns is not None, "without columns, the groups have all keys"
-            self.groups[key] = self._operations_at(self.columns.operations_of(key))
+            self.groups[key] = self.operations_at(self.columns.operations_of(key))
         return self.groups[key]
 
-    def _operations_at(self, rows: Column) -> list[Operation]:
+    def operations_at(self, rows: Column) -> list[Operation]:
         """Return the operations at these rows of the columns, which must all belong to one key."""
         columns = self.columns
         assert columns is not None, "the places are from them"
@@ -462,8 +448,7 @@ class Check:
                 continue
             self.algorithms.setdefault("containers")
             if not result.valid:
-                self.failing[key] = None
-                self.container_results[key] = result
+                self.failing[key] = refutations.ByContainers(result)
         return remaining
 
     def _by_revisions(self, keys: list[Hashable]) -> list[Hashable]:
@@ -487,8 +472,7 @@ class Check:
                 continue
             self.algorithms.setdefault("revisions")
             if not result.valid:
-                self.failing[key] = None
-                self.misordered[key] = result
+                self.failing[key] = refutations.ByRevisions(result)
         return remaining
 
     def by_revision_model(self, key: Hashable) -> revisions.Found | None:
@@ -549,7 +533,7 @@ class Check:
                 ),
             )
             if result.is_linearizable is False and result.blocked is not None:
-                self.blocked[key] = result.blocked
+                self.failing[key] = refutations.ByGraph(result.blocked)
 
     def _by_quick_search(self, keys: list[Hashable]) -> list[Hashable]:
         """Decide keys with `checkers.linear.easy_keys`, and return the others."""
@@ -564,7 +548,7 @@ class Check:
             )
         if self.columns.kind == STRINGS:
             self._by_excerpts(stuck)
-        return [key for key in keys if key not in decided and key not in self.excerpts]
+        return [key for key in keys if key not in decided and key not in self.failing]
 
     def _by_excerpts(self, stuck: dict[Hashable, int]) -> None:
         """Refute long keys by an excerpt around the position in `stuck`, until the first failing key has one."""
@@ -574,7 +558,7 @@ class Check:
                 continue
             from splitbrain.checkers.linear.excerpts import excerpt_around  # noqa: PLC0415  (rule 2)
 
-            excerpt = excerpt_around(stuck[key], self.columns, key, self.model, self._operations_at)
+            excerpt = excerpt_around(stuck[key], self.columns, key, self.model, self.operations_at)
             meter = Meter(
                 min(_EXCERPT_STEPS, self.budget.configurations - self.spent),
                 self.budget.bytes_max,
@@ -584,10 +568,10 @@ class Check:
             self.spent += meter.used
             if outcome.valid is False:
                 self._record_outcome(key, outcome)
-                self.excerpts[key] = excerpt
+                self.failing[key] = refutations.ByExcerpt(excerpt)
                 return
 
-    def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
+    def first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
         """Return the step limit and the search function for a key's first attempt."""
         count = len(self.operations(key))
         one_pass_steps = _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count
@@ -665,7 +649,7 @@ class Check:
             return
         self.algorithms.setdefault(outcome.algorithm)
         if not outcome.valid:
-            self.failing[key] = outcome
+            self.failing[key] = refutations.BySearch(outcome)
 
     # -- explanations ------------------------------------------------------------------------------------------------
 
@@ -682,35 +666,21 @@ class Check:
         """Explain the first failing key, according to the algorithm that refuted it."""
         from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
 
-        key, outcome = next(iter(self.failing.items()))
+        key, refutation = next(iter(self.failing.items()))
         try:
             self._describe_operations(key)
-            if key in self._failing_elements:
-                return self._explain_element(key)
-            if key in self.blocked:
-                return self._explain_blocked(key)
-            if key in self.misordered:
-                return self._explain_revisions(key)
-            if key in self.miscounts:
-                return self._explain_miscount(key)
-            if key in self.stale:
-                return self._explain_stale(key)
-            if key in self.container_results:
-                return self._explain_container(key)
-            if outcome is None:
-                return self._explain_clash(key)
-            return self._explain_search(key, outcome)
+            return refutation.explain(self, key)
         except (ImpureError, NewTraitError, OrderError):  # these invalidate the verdict too
             raise
         except (Exception, ModelTimeout) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
 
-    def _explain_element(self, key: Hashable) -> Explanation:
-        """Explain a set by a check of its failing element alone, under the key of the set."""
-        element = Check(self.history, self.model, replace(self.budget, started_s=None), self.algorithm)
-        element.groups = {key: self._failing_elements[key]}
-        element._decide_keys([key])
-        return element._explanation()
+    def explain_alone(self, key: Hashable, operations: list[Operation]) -> Explanation:
+        """Check some operations that are not linearizable, as if they were all of this key, and explain them."""
+        part = Check(self.history, self.model, replace(self.budget, started_s=None), self.algorithm)
+        part.groups = {key: operations}
+        part._decide_keys([key])
+        return part._explanation()
 
     def _describe_operations(self, key: Hashable) -> None:
         from splitbrain.checkers.linear.explain.text import with_revision_text  # noqa: PLC0415  (rule 2)
@@ -719,155 +689,6 @@ class Check:
             self.groups[key] = [described(operation, self.model) for operation in self.operations(key)]
         elif uses_revisions(self.model):
             self.groups[key] = [with_revision_text(operation, key) for operation in self.operations(key)]
-
-    def _explain_search(self, key: Hashable, outcome: Outcome) -> Explanation:
-        """Explain a key that a search refuted.
-
-        The quick search keeps no states, so a key that it refuted is searched again, unless an excerpt suffices.
-        """
-        from splitbrain.checkers.linear.explain import Explanation, explain, explain_part  # noqa: PLC0415  (rule 2)
-
-        if self.columns is not None and key in self.excerpts:
-            return explain_part(self.excerpts[key], self.model, key, self.columns.size(key))
-        operations = self.operations(key)
-        if key in self._lenient_models:
-            # Drop `core`, the input of the confirmation: it holds states of the lenient model, not of `self.model`.
-            return replace(explain(operations, self._lenient_models[key], key, outcome), core=None)
-        deadline_s = now_s() + self.budget.seconds
-        for configurations, run_search in (
-            self._first_search(key),
-            (2 * self.budget.configurations, self.compiled),
-        ):
-            # `recent` holds the states just before the violation. Without them, search (again) to obtain them.
-            if not outcome.recent:
-                meter = Meter(configurations, self.budget.bytes_max, deadline_s)
-                outcome = run_search(compile_problem(operations, self.model), meter)
-            if outcome.valid:
-                raise OrderError(f"two searches disagree on key {show(key, KEY_CHARS)}")
-        if outcome.valid is None:
-            return Explanation(
-                (
-                    "the operations have no linearization, but the budget ran out before a counterexample was built",
-                )
-            )
-        return explain(operations, self.model, key, outcome)
-
-    def _explain_blocked(self, key: Hashable) -> Explanation:
-        """Explain a verdict of the graph checker: by a minimal counterexample, else by the prefix that fails."""
-        from splitbrain.checkers.linear.explain import explain, explain_with_reason  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
-
-        operations, blocked = self.operations(key), self.blocked[key]
-        outcome = failed_search(operations, self.model)
-        if outcome is not None:
-            return explain(operations, self.model, key, outcome)
-        why = (
-            f"no order of the operations up to index {blocked.complete_index} explains the result of "
-            f"operation [{blocked.invoke_index}]"
-        )
-        prefix = [operation for operation in operations if operation.call <= (blocked.ret or 0)]
-        explanation = explain_with_reason(prefix, self.model, key, len(operations), [why], summary=why)
-        return replace(explanation, failing_index=blocked.invoke_index)
-
-    def _explain_clash(self, key: Hashable) -> Explanation:
-        """Explain a clash of zones. For a long key, only the clashing operations are decoded."""
-        from splitbrain.checkers.linear.explain import explain_clash, explain_part  # noqa: PLC0415  (rule 2)
-
-        columns = self.columns
-        assert columns is not None, "found in columns"
-        if columns.size(key) <= _EXPLAINED_WHOLE_MAX:
-            return explain_clash(self.operations(key), self.model, key)
-        operations = self._operations_at(columns.operations_on(self.clashes[key]))
-        return explain_part(operations, self.model, key, columns.size(key))
-
-    def _explain_stale(self, key: Hashable) -> Explanation:
-        """Explain a read that the interval check refuted. A short history is searched, for more detail."""
-        from splitbrain.checkers.linear.explain import explain, explain_with_reason  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain.text import (  # noqa: PLC0415  (rule 2)
-            seen_value,
-            stale_arrows,
-            stale_lines,
-            stale_summary,
-        )
-
-        stale, columns = self.stale[key], self.columns
-        assert columns is not None, "found in columns"
-        if len(columns.f) <= SHORT_HISTORY_MAX:
-            operations = self.operations(key)
-            outcome = failed_search(operations, self.model)
-            if outcome is not None:
-                return explain(operations, self.model, key, outcome)
-        # The fields of `stale` are rows of the columns, or -1 where there is no such operation.
-        rows = sorted({row for row in stale if row >= 0})
-        part, count = self._operations_at(array("q", rows)), columns.size(key)
-        stale_read, writer, intervening = (part[rows.index(row)] if row >= 0 else None for row in stale)
-        assert stale_read is not None, "it is what was found"
-        if writer is None and seen_value(stale_read) != self.model.initial():
-            part, intervening = [stale_read], None  # the value was never written
-        why = stale_lines(stale_read, writer, intervening)
-        summary, arrows = (
-            stale_summary(stale_read, intervening),
-            stale_arrows(stale_read, writer, intervening),
-        )
-        part = self._proof(part, key)
-        explanation = explain_with_reason(part, self.model, key, count, why, summary=summary, arrows=arrows)
-        return replace(explanation, failing_index=stale_read.invoke_index)
-
-    def _explain_container(self, key: Hashable) -> Explanation:
-        """Explain a violation that `checkers.linear.containers` found."""
-        from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain import explain_part, explain_with_reason  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
-
-        operations = self.operations(key)
-        # A *take* is a dequeue or pop. `lacks_takes`: more values vanished than indeterminate takes can have removed.
-        if self.container_results[key].lacks_takes:
-            part, summary = containers.shortage(operations, self.model, self.container_results[key])
-            return explain_with_reason(part, self.model, key, len(operations), [summary], summary=summary)
-        part, values = containers.smallest(operations, self.model, self.container_results[key])
-        # Indeterminate takes belong to the proof, but with many of them the search may not finish.
-        with_takes = containers.with_open_takes(operations, part)
-        if len(with_takes) > len(part) and failed_search(with_takes, self.model) is not None:
-            part = with_takes
-        # Only sets and lists have reads. `smallest` has cut their results down to `values`, and the text must say so.
-        shown_values = values if any(operation.f == "read" for operation in part) else ()
-        return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
-
-    def _explain_miscount(self, key: Hashable) -> Explanation:
-        from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
-
-        assert self.columns is not None, "found in columns"
-        *rows, reason = self.miscounts[key]
-        part = self._operations_at(array("q", sorted(rows)))
-        earlier, later = sorted(part, key=lambda operation: operation.ret or 0)
-        why = reason.format(earlier=earlier.invoke_index, later=later.invoke_index, result=show(later.result))
-        part = self._proof(part, key)
-        explanation = explain_with_reason(part, self.model, key, self.columns.size(key), [why], summary=why)
-        return replace(explanation, failing_index=later.invoke_index)
-
-    def _explain_revisions(self, key: Hashable) -> Explanation:
-        from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
-
-        result = self.misordered[key]
-        indexes = {operation.invoke_index for operation in result.clash}
-        part = self._proof([op for op in self.operations(key) if op.invoke_index in indexes], key)
-        explanation = explain_with_reason(
-            part, self.model, key, len(self.operations(key)), [result.why], summary=result.why
-        )
-        last = max(result.clash, key=lambda operation: operation.ret or 0)
-        return replace(explanation, failing_index=last.invoke_index)
-
-    def _proof(self, part: list[Operation], key: Hashable) -> list[Operation]:
-        """Return the operations that a shortcut blames, with any others that they need to be invalid alone."""
-        from splitbrain.checkers.linear.explain.impossibility import failed_search  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain.proofs import completed_proof  # noqa: PLC0415  (rule 2)
-
-        return (
-            part
-            if failed_search(part, self.model)
-            else completed_proof(part, self.operations(key), self.model)
-        )
 
     def _cause(self) -> str:
         """Describe why the first undecided key is unknown."""

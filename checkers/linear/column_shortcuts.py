@@ -43,7 +43,7 @@ class Miscount(NamedTuple):
     Attributes:
         earlier: the row of that operation, which completed first.
         later: the row of the result.
-        reason: a template, with the fields of `Check._explain_miscount`.
+        reason: a template, with the fields of `refutations.ByCounts.explain`.
     """
 
     earlier: int
