@@ -254,7 +254,9 @@ class _Calibration:
 
     @property
     def _design(self) -> Design:
-        return design_of(self._plan.config, RunRecord(stored_facts=self._cluster.leader_facts()))
+        return design_of(
+            self._components.system, self._plan.config, RunRecord(stored_facts=self._cluster.leader_facts())
+        )
 
     @property
     def crashes(self) -> list[str]:
@@ -310,7 +312,7 @@ class _Calibration:
             checks = judge.check_nodes(self._components, self._recorder, record)
         else:
             checks = (Check(CALIBRATION, "unknown", (self.failure,), code="not-recovered"),)
-        return seal(plan, self.run_dir, self._recorder, record, checks, wall_s=end_s)
+        return seal(plan, self._components.system, self.run_dir, self._recorder, record, checks, wall_s=end_s)
 
     async def _main(self) -> tuple[float | None, float]:
         """Start the cluster, and return (failover time, restart time) in seconds, measuring those not given."""

@@ -69,7 +69,7 @@ class RunContext:
     @cached_property
     def design(self) -> Design:
         """The design of the system. Ask for it only once the cluster is open."""
-        return design_of(self.plan.config, self.record)
+        return design_of(self.components.system, self.plan.config, self.record)
 
     @property
     def load_end_ns(self) -> int:

@@ -76,7 +76,9 @@ class DeadlineWatch:
         if not deadline.is_required:
             return True
         config = replace(run.plan.config, time_limit_s=now_ns / 1e9)
-        is_enough = may_end_load(run.recorder.ops, config, run.record, deadline.required_faults)
+        is_enough = may_end_load(
+            run.recorder.ops, run.components.system, config, run.record, deadline.required_faults
+        )
         self._load_end_s = time.monotonic() + JUDGE_EVERY_S
         return is_enough
 

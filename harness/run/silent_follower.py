@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import functools
 import itertools
 from collections.abc import AsyncIterator, Container
@@ -31,11 +32,9 @@ from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.definition import plan as plans
-from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.base import Client, ClientOptions
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.definition.plan.components import Components
 from splitbrain.harness.definition.plan.model import layout_of
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.command_cache import once_per_command
@@ -72,18 +71,19 @@ _DECISIVE = (
 Fault = Literal["pause", "partition", "kill"]
 
 
-def measure(config: Config, record: RunRecord) -> FollowerWait:
+def measure(components: Components, record: RunRecord) -> FollowerWait:
     """Return the time in which the system gives up on a follower; 0 if it does not wait, or waits for good.
 
     Raises:
         SplitbrainError: the system allows no such fault, the cluster did not start, or the user has interrupted it.
     """
-    fault = _fault_like_those_of(record, system_of(config).inapplicable_faults)
+    config = components.config
+    fault = _fault_like_those_of(record, components.system.inapplicable_faults)
     key, known = repr([fault, *(getattr(config, name) for name in _DECISIVE)]), _known_waits()
     if key not in known:
         load = replace(config, time_limit_s=1, rate_hz=OPERATIONS, scenario=None)
         calm = replace(load, faults=(), fault_length_s=None, liveness=False, bare_majorities=False)
-        known[key] = _measure(plans.draw(calm, 0), fault)
+        known[key] = _measure(plans.draw(calm, 0), components, fault)
     return known[key]
 
 
@@ -108,24 +108,24 @@ def _known_waits() -> dict[str, FollowerWait]:
     return {}
 
 
-def _measure(plan: Plan, fault: Fault) -> FollowerWait:
+def _measure(plan: Plan, components: Components, fault: Fault) -> FollowerWait:
     with scratch.temporary("follower") as directory, left_running.deferred(is_on=False):
         run_dir = store.create(Path(directory), plan)
-        cluster = make_cluster(plan, resolve(plan.config).system, run_dir)
+        cluster = make_cluster(plan, components.system, run_dir)
         assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
         with files.under_way(run_dir), interruptible(cluster.interrupt):
-            measurement = _Measurement(plan, cluster, fault)
+            measurement = _Measurement(plan, components, cluster, fault)
             return FollowerWait(round(cluster.run(measurement.perform), 1), measurement.has_failed_reads)
 
 
 class _Measurement:
     """The steps of the module's example, on one cluster."""
 
-    def __init__(self, plan: Plan, cluster: RealCluster, fault: Fault) -> None:
+    def __init__(self, plan: Plan, components: Components, cluster: RealCluster, fault: Fault) -> None:
         self.has_failed_reads = False  # while a follower was silent
         self._config, self._cluster, self._fault = plan.config, cluster, fault
         self._reads = [op for op in plan.ops if op.is_read]
-        self._components = resolve(plan.config)
+        self._components = dataclasses.replace(components, config=plan.config)
         self._limit_s = cluster.machines.service.ready_timeout_s
         writes = [op for op in plan.ops if op.is_unconditional_write]
         self._writes = itertools.cycle(writes or plan.ops)
@@ -155,7 +155,9 @@ class _Measurement:
             await cluster.close()
 
     async def _leader(self) -> str | None:
-        design = design_of(self._config, RunRecord(stored_facts=self._cluster.leader_facts()))
+        design = design_of(
+            self._components.system, self._config, RunRecord(stored_facts=self._cluster.leader_facts())
+        )
         return None if design.is_leaderless else await self._cluster.leader()
 
     async def _write_without_s(self, follower: str, limit_s: float, leader: str | None) -> float | None:

@@ -14,6 +14,7 @@ import splitbrain
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.system_profiles import DATABASE
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.liveness import LivenessRecord
@@ -174,7 +175,7 @@ def sealed_run(case, folder):
     record = _record(case, plan)
     execute.save_observations(run_dir, record)
     checks = judge.check_run(recorder.ops, resolve(plan.config), recorder, record)
-    return execute.seal(plan, run_dir, recorder, record, checks, wall_s=1.0)
+    return execute.seal(plan, system_of(plan.config), run_dir, recorder, record, checks, wall_s=1.0)
 
 
 def _plan(case):

@@ -89,7 +89,7 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
                 recorder.append(op)
         finally:
             recorder.close()
-        execution = seal(plan, run_dir, recorder, finished_run.record, finished_run.checks, wall_s=0.0)
+        execution = seal(plan, None, run_dir, recorder, finished_run.record, finished_run.checks, wall_s=0.0)
         from splitbrain.harness.report import page  # noqa: PLC0415 - a passing test needs no page
 
         page.save(run_dir)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from splitbrain.checkers import Op
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.requirements import fault_kinds
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.run.checks.availability import Availability, check_availability
 from splitbrain.harness.run.checks.base import Check, merged
 from splitbrain.harness.run.checks.effect import Overlaps, spans_of, without_effect
@@ -51,24 +52,24 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
         # Another check is unknown for a reason that more time would not remove. The run stays unknown because of that
         # check, and this one passes, so that the user is not told to raise the budget.
         yield Check(CHECK, "valid", (line,))
-    elif could_pass and has_tested_enough(run.ops, run.config, run.record):
+    elif could_pass and has_tested_enough(run.ops, run.system, run.config, run.record):
         yield Check(CHECK, "valid", (line,))
     else:
         yield Check(CHECK, "unknown", (f"{line}, and the run tested too little",), code="cut-short")
 
 
 def may_end_load(
-    ops: Sequence[Op], config: Config, record: RunRecord, required_faults: Sequence[str]
+    ops: Sequence[Op], system: Driver, config: Config, record: RunRecord, required_faults: Sequence[str]
 ) -> bool:
     """Return `has_tested_enough` during the load; True if it raises, since an exception would lose the whole run."""
     try:
-        return has_tested_enough(ops, config, record, required_faults)
+        return has_tested_enough(ops, system, config, record, required_faults)
     except Exception:  # noqa: BLE001 - the checks after the run ask again, and report the mistake
         return True
 
 
 def has_tested_enough(
-    ops: Sequence[Op], config: Config, record: RunRecord, required_faults: Sequence[str] = ()
+    ops: Sequence[Op], system: Driver, config: Config, record: RunRecord, required_faults: Sequence[str] = ()
 ) -> bool:
     """Whether a load has tested enough. The caller has set the time limit in `config` to the end of that load.
 
@@ -95,11 +96,15 @@ def has_tested_enough(
     availability = check_availability(spans, config, record, ops)
     if merged([stats, availability]) != "valid":  # the worse of the two
         return False
-    return not _lacks_failover(ops, config, record, availability)
+    return not _lacks_failover(ops, system, config, record, availability)
 
 
-def _lacks_failover(ops: Sequence[Op], config: Config, record: RunRecord, availability: Check) -> bool:
+def _lacks_failover(
+    ops: Sequence[Op], system: Driver, config: Config, record: RunRecord, availability: Check
+) -> bool:
     """Whether faults have hit the leader, and no other node has taken over."""
     outages = Availability(**availability.details)  # the figures behind that check
-    counts = exercise_of(ops, config, record, outages)  # of the faults, elections and other events of the run
+    counts = exercise_of(
+        ops, system, config, record, outages
+    )  # of the faults, elections and other events of the run
     return bool(counts.failover_gap())  # a message, or ""

@@ -19,9 +19,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.drivers.base import Service
+from splitbrain.harness.definition.drivers.base import Driver, Service
 from splitbrain.harness.definition.drivers.capabilities import QUORUMS, capability
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.model import has_leader, has_several_roles
 from splitbrain.harness.store.facts import RunRecord
@@ -70,9 +69,9 @@ class Design(NamedTuple):
         return self.is_leaderless or self.denies_majority or len(self.first_claims) > 1
 
 
-def design_of(config: Config, record: RunRecord) -> Design:
+def design_of(system: Driver, config: Config, record: RunRecord) -> Design:
     """Return the design of a system, from the moment at which its cluster is ready."""
-    system, facts = system_of(config), record.facts
+    facts = record.facts
     failover_s, restart_s = config.failover_s, config.restart_s
     # A fault plan has times of its own, so the adapter's are not in its settings.
     if system.adapter is not None and record.faults:
@@ -86,7 +85,7 @@ def design_of(config: Config, record: RunRecord) -> Design:
     is_leaderless = facts.is_leaderless or not has_leader(config)
     first_claims = facts.first_leaders if service is not None and service.has_leader else {}
     has_shards = len(first_claims) > 1 and not (is_leaderless or promises_majority)
-    why_no_majority = _why_no_majority(config)
+    why_no_majority = _why_no_majority(system, config)
     if why_no_majority or system.adapter is None:
         is_majority_enough = False
     elif is_leaderless:  # no failover shows that a majority is enough, so only the adapter can say so
@@ -108,14 +107,14 @@ def design_of(config: Config, record: RunRecord) -> Design:
     )
 
 
-def _why_no_majority(config: Config) -> str:
+def _why_no_majority(system: Driver, config: Config) -> str:
     if not replication.is_replicated(config):
         return "the system is not replicated"
     if replication.serves_with_majority(config):
         return ""
     if has_leader(config) and config.failover_s == 0:
         return "the primary is fixed"
-    if not system_of(config).serves_with_majority:
+    if not system.serves_with_majority:
         return "the adapter has serves_with_majority = False"
     if has_several_roles(config):
         return "the nodes have different roles"

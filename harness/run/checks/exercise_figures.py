@@ -11,6 +11,7 @@ from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, by_s
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.definition.drivers import payloads
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.capabilities import (
     KILLS,
     MEMBER_CHANGES,
@@ -22,7 +23,6 @@ from splitbrain.harness.definition.drivers.capabilities import (
     for_user,
     has_stubs,
 )
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.operations import keys_of
 from splitbrain.harness.definition.plan.run_table import background_in
@@ -78,9 +78,11 @@ _NO_INTERRUPTION = Obstacle(
 _Gaps = dict[str, Obstacle | None]  # by subject
 
 
-def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
+def exercise_of(
+    ops: Sequence[Op], system: Driver, config: Config, record: RunRecord, availability: Availability
+) -> Exercise:
     """Return the figures of a run: what it tested, and on real servers also what it did not."""
-    system, design = system_of(config), design_of(config, record)
+    design = design_of(system, config, record)
     load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
     concurrent, contending = _pairs(ops, load_ns)
 
@@ -104,17 +106,17 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         profile = f"{record.profile.name}, because {record.profile.reason}"
         successes = dict(Counter(op.f for op in ops if op.type == "ok"))
         waiting = _waiting_faults(record)
-        untried = _untried_faults(config, record) | _other_gaps(config, record)
+        untried = _untried_faults(system, config, record) | _other_gaps(system, config, record)
         if not record.is_test_driven:  # a user's test chooses its own operations
-            untried |= operation_gaps(ops, config)
+            untried |= operation_gaps(ops, system, config)
             errors = isolated_errors(ops, config)
             for name in system.contracts:
                 # A workload whose methods are still the stubs of `init` cannot run, so it is no gap.
                 if name == config.workload or not (system.adapter and has_stubs(system.adapter, name)):
                     workloads[name] = int(name == config.workload)
         if replication.is_replicated(config):
-            situations = count_situations(ops, record, config)
-            untried |= _replication_gaps(config, design, situations)
+            situations = count_situations(ops, record, config, design)
+            untried |= _replication_gaps(system, config, design, situations)
 
     untried_with_reason = {}
     for subject, obstacle in untried.items():
@@ -158,7 +160,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         awaited=dict(waiting.values()),
         successes=successes,
         isolated_errors=errors,
-        switches=switches(config, errors),
+        switches=switches(system, config, errors),
         refused_calls=without_probes(record.facts.refused_calls),
         disk_limits=limits_of_run(config, record),
         name_words=record.name_words,
@@ -212,9 +214,8 @@ def _by_clock_fault(config: Config) -> Obstacle:
     return _by_fault(CLOCK, config) if is_named else obstacles.NO_CLOCK_FAULTS
 
 
-def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
+def _untried_faults(system: Driver, config: Config, record: RunRecord) -> _Gaps:
     """Return the main kinds of fault that apply to the system but were not injected."""
-    system = system_of(config)
     untried: _Gaps = {}
     injected = [fault.event.fault for fault in record.faults if fault.started_ns is not None]
     # A slow disk tests no error.
@@ -241,8 +242,7 @@ def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
     return untried
 
 
-def _other_gaps(config: Config, record: RunRecord) -> _Gaps:
-    system = system_of(config)
+def _other_gaps(system: Driver, config: Config, record: RunRecord) -> _Gaps:
     untried: _Gaps = {}
     if not record.site_faults:
         is_traced = config.cluster_kind.is_traced
@@ -262,8 +262,7 @@ def _other_gaps(config: Config, record: RunRecord) -> _Gaps:
     return untried
 
 
-def _replication_gaps(config: Config, design: Design, situations: Mapping[str, int]) -> _Gaps:
-    system = system_of(config)
+def _replication_gaps(system: Driver, config: Config, design: Design, situations: Mapping[str, int]) -> _Gaps:
     assert system.service is not None, "a replicated system runs on real nodes"
     has_failover = not replication.why_no_failover(config) and not design.is_leaderless
     untried: _Gaps = {}
@@ -274,7 +273,7 @@ def _replication_gaps(config: Config, design: Design, situations: Mapping[str, i
     elif has_failover and not design.names_terms:
         untried[obstacles.TERMS] = _NO_TERMS
     if has_failover and system.service.member_traits is not None:
-        untried |= _member_gaps(config, situations)
+        untried |= _member_gaps(system, config, situations)
     outage = (
         _by_fault("kill-all", config) if system.survives_total_outage else system.obstacle_to(TOTAL_OUTAGES)
     )
@@ -302,8 +301,7 @@ def _replication_gaps(config: Config, design: Design, situations: Mapping[str, i
     return untried
 
 
-def _member_gaps(config: Config, situations: Mapping[str, int]) -> _Gaps:
-    system = system_of(config)
+def _member_gaps(system: Driver, config: Config, situations: Mapping[str, int]) -> _Gaps:
     no_changes = system.obstacle_to(MEMBER_CHANGES)
     untried: _Gaps = {
         Situation.MEMBER_REMOVED.value: no_changes or _by_fault("membership", config),

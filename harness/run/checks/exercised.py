@@ -41,7 +41,7 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     # line that suggests that declaration.
     hints = tuple(hints_for(run.checks, run.ops, run.components, run.record))
     availability = Availability(**run.once(availability_of).details)
-    figures = exercise_of(run.ops, run.config, run.record, availability)
+    figures = exercise_of(run.ops, run.system, run.config, run.record, availability)
     figures = msgspec.structs.replace(
         figures, hints=hints, caveats=exercise.one_of_each_kind(_caveats(run.checks))
     )

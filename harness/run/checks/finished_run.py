@@ -10,6 +10,7 @@ from typing import TypeVar, cast
 from splitbrain.checkers import Op
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan.components import Components
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.design import Design, design_of
@@ -44,9 +45,13 @@ class FinishedRun:
     def config(self) -> Config:
         return self.components.config
 
+    @property
+    def system(self) -> Driver:
+        return self.components.system
+
     @cached_property
     def design(self) -> Design:
-        return design_of(self.config, self.record)
+        return design_of(self.system, self.config, self.record)
 
     def once(self, compute: Callable[[FinishedRun], T]) -> T:
         """Return what a function computes from this run. It is called only for the first check that asks."""

@@ -56,7 +56,7 @@ def _may_be_lag(failed: Collection[str], components: Components, record: RunReco
     if workload not in EVENTUAL_CHECKERS or components.is_eventual:  # there is no weaker check to switch to
         return False
     # A system with a leader usually promises current reads.
-    if not design_of(components.config, record).is_leaderless:
+    if not design_of(components.system, components.config, record).is_leaderless:
         return False
     if "agreement" in failed:  # replicas that still differ when idle do not merely lag
         return False

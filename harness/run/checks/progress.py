@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING
 from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config import Config, availability
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan import liveness
 from splitbrain.harness.definition.plan.liveness import LivenessRecord
 from splitbrain.harness.rows import Line, Row
@@ -68,28 +69,23 @@ def evaluate(run: FinishedRun) -> tuple[Check, ...]:
 
 
 def progress_of(run: FinishedRun) -> Progress:
-    return Progress(run.ops, run.config, run.record)
-
-
-def has_stall_beside_silent_node(ops: Sequence[Op], config: Config, record: RunRecord) -> bool:
-    """Whether a stall exceeds a bound that would grow with `RunRecord.follower_wait`."""
-    stalls = Stalls(requests_of(ops, config, record), config, record).all()
-    return any(stall.is_violation and stall.give_up_s is not None for stall in stalls)
+    return Progress(run.ops, run.system, run.config, run.record)
 
 
 class Progress:
     """The stalls and disruptions of a run. Each is computed when it is first needed."""
 
-    def __init__(self, ops: Sequence[Op], config: Config, record: RunRecord) -> None:
+    def __init__(self, ops: Sequence[Op], system: Driver, config: Config, record: RunRecord) -> None:
+        self._system = system
         self._ops = ops
         self._config = config
         self._record = record
-        self._design = design_of(config, record)
-        self._requests = requests_of(ops, config, record)
+        self._design = design_of(system, config, record)
+        self._requests = requests_of(ops, system, config, record)
 
     @cached_property
     def _search(self) -> Stalls:
-        return Stalls(self._requests, self._config, self._record)
+        return Stalls(self._requests, self._system, self._config, self._record)
 
     @cached_property
     def _stalls(self) -> list[Stall]:
@@ -110,6 +106,11 @@ class Progress:
         writes = [request for request in self._requests if request.kind == "update" and request.served_by]
         writes_s = [write.end_ns / 1e9 for write in writes]
         return Disruptions(self._record, self._design, writes_s)
+
+    def depends_on_follower_wait(self) -> bool:
+        """Whether the check does not pass, and a stall exceeds a bound that would grow with that wait."""
+        may_grow = any(stall.is_violation and stall.give_up_s is not None for stall in self._stalls)
+        return may_grow and any(check.valid != "valid" for check in self.check())
 
     def check(self) -> tuple[Check, ...]:
         """Return the check `liveness`, if progress was lacking or the run had the phase of `--liveness`; else ()."""

@@ -18,6 +18,7 @@ from splitbrain.checkers.verdict.text import one_message
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config import paths
 from splitbrain.harness.definition.config.credentials.settings import concealed_system
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import JSON_VALID, Valid
@@ -50,9 +51,15 @@ _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"
 
 
 def results(
-    plan: Plan, recorder: Recorder, record: RunRecord, checks: Sequence[Check], run_dir: Path, wall_s: float
+    plan: Plan,
+    system: Driver | None,
+    recorder: Recorder,
+    record: RunRecord,
+    checks: Sequence[Check],
+    run_dir: Path,
+    wall_s: float,
 ) -> Results:
-    """Gather the verdict and the figures of a run."""
+    """Gather the verdict and the figures of a run. A test that starts its own nodes has no `system`."""
     spans = spans_of(recorder.ops)
     overlaps = Overlaps(spans)
     failures = failures_of(checks, recorder.ops, record)
@@ -86,7 +93,7 @@ def results(
         failures=failures,
         reach=reach.to_json(exercise.of_checks(checks)) or msgspec.UNSET,
         final_index=record.final_index,
-        design={} if plan.config.is_scenario else design_of(plan.config, record)._asdict(),
+        design={} if system is None else design_of(system, plan.config, record)._asdict(),
     )
 
 

@@ -11,8 +11,8 @@ from splitbrain.checkers.history import SCAN
 from splitbrain.harness.definition import workloads
 from splitbrain.harness.definition.config import Config, obstacles
 from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, by_sweep, give
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.contract import UNSUPPORTED
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.requests import OPTIONAL_OPERATIONS, why_not_sent
 from splitbrain.harness.run.checks.exercise import MANY_ERRORS, commonest
 from splitbrain.harness.run.checks.signature import normalize
@@ -20,16 +20,15 @@ from splitbrain.harness.run.checks.signature import normalize
 _GAPS = {"delete": obstacles.DELETES, SCAN: obstacles.SCANS}
 
 
-def operation_gaps(ops: Sequence[Op], config: Config) -> dict[str, Obstacle]:
+def operation_gaps(ops: Sequence[Op], system: Driver, config: Config) -> dict[str, Obstacle]:
     """Return the obstacles to deletes and scans, unless one succeeded or the system has no registers."""
-    if "register" not in system_of(config).contracts:
+    if "register" not in system.contracts:
         return {}
     succeeded = {op.f for op in ops if op.type == "ok"}
-    return {gap: _obstacle(ops, config, f) for f, gap in _GAPS.items() if f not in succeeded}
+    return {gap: _obstacle(ops, system, config, f) for f, gap in _GAPS.items() if f not in succeeded}
 
 
-def _obstacle(ops: Sequence[Op], config: Config, f: str) -> Obstacle:
-    system = system_of(config)
+def _obstacle(ops: Sequence[Op], system: Driver, config: Config, f: str) -> Obstacle:
     errors = {op.error for op in ops if op.f == f and config.workload == "register"}
     if UNSUPPORTED in errors:
         reason = f"the adapter's `{f}` is not implemented" + ", or returns no mapping" * (f == SCAN)
@@ -64,10 +63,10 @@ def isolated_errors(ops: Sequence[Op], config: Config) -> dict[str, dict[str, in
     return {f: commonest(counts) for f, counts in errors.items()}
 
 
-def switches(config: Config, kinds: Iterable[str]) -> dict[str, str]:
+def switches(system: Driver, config: Config, kinds: Iterable[str]) -> dict[str, str]:
     """Return the setting that turns off each of these kinds of operation, if it has one."""
     options = workloads.settings_of(config)
-    is_drawn = config.workload in system_of(config).sweep_workloads[1:]
+    is_drawn = config.workload in system.sweep_workloads[1:]
     other_workloads = f"`sweep_workloads` without {config.workload}" if is_drawn else ""
     return {f: f"--option {f}=false" if options.get(f) is True else other_workloads for f in kinds}
 

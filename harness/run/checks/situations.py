@@ -18,7 +18,7 @@ from splitbrain.checkers.history import paired_places
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.plan.operations import is_read
-from splitbrain.harness.run.checks.design import design_of
+from splitbrain.harness.run.checks.design import Design
 from splitbrain.harness.run.checks.effect import NEVER_NS
 from splitbrain.harness.store.facts import FaultRecord, RunRecord
 from splitbrain.harness.store.member_requests import JOINED, LEFT, REQUEST, RESPONSE
@@ -45,18 +45,18 @@ class _Request(NamedTuple):
         return self.is_write and self.outcome == "ok"
 
 
-def count_situations(ops: Sequence[Op], record: RunRecord, config: Config) -> dict[str, int]:
+def count_situations(ops: Sequence[Op], record: RunRecord, config: Config, design: Design) -> dict[str, int]:
     """Return how often each situation arose."""
-    counts = Counter(_Run(ops, record, config).situations())
+    counts = Counter(_Run(ops, record, config, design).situations())
     return {situation.value: counts[situation] for situation in Situation}
 
 
 class _Run:
     """The requests, faults and leaders of a run."""
 
-    def __init__(self, ops: Sequence[Op], record: RunRecord, config: Config) -> None:
+    def __init__(self, ops: Sequence[Op], record: RunRecord, config: Config, design: Design) -> None:
         self._record, self._timeout_ns = record, config.op_timeout_ms * 1_000_000
-        self._design = design_of(config, record)
+        self._design = design
         requests = (
             _Request(
                 ops[start].time_ns,

@@ -46,7 +46,7 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers import adapter_errors
-from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.checks.design import Design, design_of
@@ -123,10 +123,10 @@ class Expectation(NamedTuple):
     why_no_bound: str = ""
 
 
-def requests_of(ops: Sequence[Op], config: Config, record: RunRecord) -> list[Request]:
+def requests_of(ops: Sequence[Op], system: Driver, config: Config, record: RunRecord) -> list[Request]:
     """Return the completed reads and updates of a history, sorted by their start."""
     nodes = record.facts.client_nodes or record.nodes
-    has_adapter = system_of(config).adapter is not None
+    has_adapter = system.adapter is not None
     if not nodes:
         return []
     requests = []
@@ -186,9 +186,11 @@ class Stalls:
         doubtful: the other times.
     """
 
-    def __init__(self, requests: Sequence[Request], config: Config, record: RunRecord) -> None:
-        system = system_of(config)
-        self.design = design_of(config, record)
+    def __init__(
+        self, requests: Sequence[Request], system: Driver, config: Config, record: RunRecord
+    ) -> None:
+        self._adapter = system.adapter
+        self.design = design_of(system, config, record)
         config = replace(config, failover_s=self.design.failover_s, restart_s=self.design.restart_s)
         self._requests = requests
         self._config = config
@@ -200,9 +202,9 @@ class Stalls:
         # A function from the nodes' backoff to the bound, both in seconds.
         self._bound_s = cache(partial(replication.stall_bound_s, config, startup_s=startup_s))
 
-        self._untimed_recovery_s = _untimed_recovery_s(config, record, self.design)
+        self._untimed_recovery_s = _untimed_recovery_s(system, record, self.design)
 
-        self.expectation = _expectation_of(config, record, self.design)
+        self.expectation = _expectation_of(system, config, record, self.design)
         failover_ms = 1000 * config.failover_s if config.failover_s else REFERENCE_FAILOVER_MS
         timeout_ms = config.op_timeout_ms if system.adapter else config.attempt_timeout_ms
         needs_operator = system.adapter is not None and system.adapter.total_outage_needs_operator
@@ -226,7 +228,7 @@ class Stalls:
             stretches[-1].append(period)
 
         stalls = [*self._of_kind("update", stretches), *self._of_kind("read", stretches)]
-        if system_of(self._config).adapter and self._has_every_node_served():
+        if self._adapter and self._has_every_node_served():
             for node in self._record.nodes:
                 if self.design.promises_majority or self._shares_keys(node):
                     stalls += self._of_node(node, stretches)
@@ -366,8 +368,7 @@ class Stalls:
 
     def _may_await_follower(self, period: Period, kind: str, start_ns: int, end_ns: int) -> bool:
         """Return whether a node is silent, while the leader of the last successful update stays healthy and leads."""
-        adapter = system_of(self._config).adapter
-        if adapter is None or adapter.stall_bound_s is not None or kind == "node":
+        if self._adapter is None or self._adapter.stall_bound_s is not None or kind == "node":
             return False
         if len(period.nodes - period.leaving) == len(self._record.nodes):
             return False
@@ -410,9 +411,8 @@ class Stalls:
         return last.text
 
 
-def _expectation_of(config: Config, record: RunRecord, design: Design) -> Expectation:
+def _expectation_of(system: Driver, config: Config, record: RunRecord, design: Design) -> Expectation:
     """Return whether a majority is known to be enough, and whether the stalls of a run have a bound."""
-    system = system_of(config)
     if config.cluster_kind.is_external:
         return Expectation(is_majority_enough=False, why_no_bound="the cluster is external")
     if record.is_test_driven:
@@ -433,9 +433,8 @@ def _expectation_of(config: Config, record: RunRecord, design: Design) -> Expect
     return Expectation(design.is_majority_enough)
 
 
-def _untimed_recovery_s(config: Config, record: RunRecord, design: Design) -> float:
+def _untimed_recovery_s(system: Driver, record: RunRecord, design: Design) -> float:
     """Return the adapter's limit for a recovery, if the times that would give a tighter bound are unknown; else 0."""
-    system = system_of(config)
     if system.service is None or system.adapter is None or system.adapter.stall_bound_s is not None:
         return 0.0
     lacks_restart_time = design.restart_s is None and any(fault.killed for fault in record.faults)

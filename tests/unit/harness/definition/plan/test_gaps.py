@@ -13,6 +13,7 @@ from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.next_steps import Origin
 from splitbrain.harness.definition.config import DEFAULT_FAULTS, flags, obstacles
 from splitbrain.harness.definition.config.obstacles import Cause, Obstacle
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.model import profile_of
 from splitbrain.harness.definition.plan.run_table import ROWS
 from splitbrain.harness.errors import ConfigError
@@ -56,7 +57,7 @@ def figures_of(sweep):
     """Return the figures of a seed in which nothing happened, so that it has every gap."""
     config = sweep.config_of(0)
     record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
-    figures = exercise_of([], config, record, availability.measure([], [], 1))
+    figures = exercise_of([], system_of(config), config, record, availability.measure([], [], 1))
     return _with_kinds(Result(0, "valid", exercise=figures), Task(sweep, 0)).exercise
 
 
@@ -219,7 +220,9 @@ def test_a_single_run_adds_a_fault_to_the_defaults(prepared):
 def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared):
     config = prepared().config_of(0)
     record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
-    figures = exercise_of([], replace(config, cluster="external"), record, availability.measure([], [], 1))
+    figures = exercise_of(
+        [], system_of(config), replace(config, cluster="external"), record, availability.measure([], [], 1)
+    )
     assert {figures.causes[key] for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
     assert figures.causes[obstacles.DELETES] is Cause.ADAPTER
 

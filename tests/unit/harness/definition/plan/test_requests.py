@@ -14,6 +14,7 @@ from splitbrain.harness.definition.config import Config, Resolved, obstacles
 from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.drivers import declarations, serving
 from splitbrain.harness.definition.drivers.contract import UNSUPPORTED, Node, System
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.requests import propose_operations
 from splitbrain.harness.errors import ConfigError
@@ -149,7 +150,9 @@ def test_deletes_that_all_fail_are_a_gap_and_only_faults_excuse_them(error: str,
     config = Config(system="etcd", cluster="local", workload_options=BOTH)
     ops = [Op(0, 0, 0, "info", "write", error="timeout"), Op(1, 1, 1, "info", "delete", error=error)]
     assert ("delete" in excused_operations(ops, config)) == is_excused
-    assert set(operation_gaps([*ops, Op(2, 2, 2, "ok", "scan")], config)) == {obstacles.DELETES}
+    assert set(operation_gaps([*ops, Op(2, 2, 2, "ok", "scan")], system_of(config), config)) == {
+        obstacles.DELETES
+    }
 
 
 def test_the_reach_names_workloads_that_no_run_had() -> None:

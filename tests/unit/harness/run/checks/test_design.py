@@ -36,7 +36,7 @@ def test_one_module_reads_the_raw_signs_of_a_design():
 def design(adapter, *leaders, nodes=3):
     config = Config(cluster="virtual", system=f"{in_sync.__file__}:{adapter}", nodes=nodes, failover_s=0.5)
     facts = {"first_leaders": dict.fromkeys(leaders), "is_leaderless": len(leaders) == nodes}
-    return design_of(config, RunRecord(stored_facts=facts))
+    return design_of(system_of(config), config, RunRecord(stored_facts=facts))
 
 
 @pytest.mark.parametrize(("adapter", "is_enough"), [("InSync", False), ("Promising", True)])

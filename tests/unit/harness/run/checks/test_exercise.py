@@ -14,6 +14,7 @@ from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config, requirements
 from splitbrain.harness.definition.config.flags import command_of
 from splitbrain.harness.definition.drivers.raft.tunables import TUNABLES
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.run.checks.availability import Availability
 from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.exercise_figures import exercise_of
@@ -249,7 +250,7 @@ def test_answers_contention_and_outage_are_counted():
     ]
     record = RunRecord(end_ns=10**10, nodes=("n1", "n2"), leader_changes=2)
     outage = Availability(0.5, 3.0, 1.0, 0.3, None, share_out_in_all=0.6)
-    assert exercise_of(ops, Config(), record, outage).summary() == (
+    assert exercise_of(ops, system_of(Config()), Config(), record, outage).summary() == (
         "run statistics: 2 leader changes, 0 restarts; responses by node: n1=2, n2=0; "
         "5 pairs of concurrent operations, 40% on the same key; unavailable 60% of the time, for up to 3.0 s"
     )

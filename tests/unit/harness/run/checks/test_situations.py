@@ -8,7 +8,9 @@ from splitbrain.checkers import Op
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.drivers.contract import UNSUPPORTED
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.run.checks import availability, effect, reach
+from splitbrain.harness.run.checks.design import design_of
 from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.exercise_figures import exercise_of, untested
 from splitbrain.harness.run.checks.request_gaps import isolated_errors
@@ -25,6 +27,10 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 
 NODES = ("n1", "n2", "n3")
 ELECTIONS = [NodeEvent(0, "n1", "leader"), NodeEvent(2, "n2", "leader")]
+
+
+def situations_in(ops, record):
+    return count_situations(ops, record, Config(), design_of(system_of(Config()), Config(), record))
 
 
 def history(*requests):
@@ -49,7 +55,7 @@ def cut_off(node):
 
 def arisen(fault, requests, events=(), recovery=None):
     record = RunRecord([fault], nodes=NODES, events=events, recovery=recovery)
-    return {name for name, count in count_situations(history(*requests), record, Config()).items() if count}
+    return {name for name, count in situations_in(history(*requests), record).items() if count}
 
 
 @pytest.mark.parametrize(
@@ -197,7 +203,7 @@ def test_a_transfer_counts_only_if_its_request_explains_the_election(
     events = merge(ELECTIONS, [NodeEvent(at_s, "n1", event, fields) for event in (REQUEST, RESPONSE)])
     transfer = from_1_to_5_s(Membership(aim="follower", nodes=(member,), change="transfer"))
     record = RunRecord([transfer, *other_faults], nodes=NODES, events=events)
-    assert count_situations([], record, Config())[Situation.LEADER_TRANSFER] == count
+    assert situations_in([], record)[Situation.LEADER_TRANSFER] == count
 
 
 @pytest.mark.parametrize(
@@ -227,7 +233,9 @@ def test_a_kind_of_request_is_broken_if_it_only_fails_between_successes(outcomes
 def test_an_unaimed_fault_that_hits_the_leader_requires_no_failover(is_unaimed, hits):
     fault = cut_off("n1")
     fault.pinned = fault.event if is_unaimed else None
-    figures = exercise_of([], Config(), RunRecord([fault], nodes=NODES), availability.measure([], [], 1))
+    figures = exercise_of(
+        [], system_of(Config()), Config(), RunRecord([fault], nodes=NODES), availability.measure([], [], 1)
+    )
     assert figures.leader_hits == hits
 
 

@@ -5,6 +5,7 @@ import pytest
 
 import splitbrain
 from splitbrain import Config, Op
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.run.checks.effect import spans_of
 from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.progress import Progress, pass_lines
@@ -100,7 +101,8 @@ def progress(
         "failover_s": 0.5,
         "restart_s": 0.5,
     } | settings
-    return Progress(ops, Config(system=f"{__file__}:{adapter}", **settings), record)
+    config = Config(system=f"{__file__}:{adapter}", **settings)
+    return Progress(ops, system_of(config), config, record)
 
 
 def outage(at_s, _f, _node):
@@ -334,7 +336,8 @@ def test_no_outage_is_claimed_only_after_a_search():
     ("name", "value"), [("pre_vote", False), ("check_quorum", False), ("state_bytes_max", 9000)]
 )
 def test_the_raft_store_names_the_option_that_waives_its_limit(name, value):
-    search = Stalls([], Config(system_options={name: value}), RunRecord(nodes=NODES))
+    config = Config(system_options={name: value})
+    search = Stalls([], system_of(config), config, RunRecord(nodes=NODES))
     assert name in search.expectation.why_no_bound
 
 
