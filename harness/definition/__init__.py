@@ -5,4 +5,5 @@ drivers      the system under test: the interface of adapters, their clients, an
 workloads    which operations clients send, and which model or checkers judge them
 generators   Jepsen's combinators, from which workloads are built
 config       the settings, from flags, files and decorators
+migrations   reads the plans and settings of earlier releases
 """

@@ -108,7 +108,7 @@ def performed(plan: Plan, run_dir: Path, history: Sequence[Op] | None = None) ->
 
 def _leader_of(plan: Plan, event: FaultEvent, record: StoredFault) -> str | None:
     """Return the node that stands for the leader among the targets of a planned fault."""
-    if plan.maps_leaders and event.leader is not None:
+    if plan.maps_leaders and not plan.is_replay and event.leader is not None:
         return event.leader
     return record.leader
 

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
-from splitbrain.harness.definition.plan import Plan
 from splitbrain.nemesis.linux.tracer import build_virtual_time
 from tests.support.hosts import native_output, output_as_node, output_in_image, run_on_hosts
 from tests.support.image_archives import entry, write_archive
@@ -77,13 +76,12 @@ def build_go(directory):
 @pytest.mark.system
 @pytest.mark.long
 @pytest.mark.skipif(not shutil.which("go"), reason="needs go")
-def test_the_monitor_of_go_sleeps_only_while_it_is_not_needed(tracer, tmp_path, monkeypatch):
+def test_the_monitor_of_go_sleeps_only_while_it_is_not_needed(tracer, tmp_path):
     program = tmp_path / "monitor"
     subprocess.run(["go", "build", "-o", program, PROGRAMS / "monitor.go"], check=True)
     work = {}
     for is_lazy in (False, True):
-        monkeypatch.setattr(Plan, "avoids_idle_work", is_lazy)
-        machines = run_on_hosts(tracer, tmp_path / str(is_lazy), [[program]])
+        machines = run_on_hosts(tracer, tmp_path / str(is_lazy), [[program]], avoids_idle_work=is_lazy)
         waits_ms = dict(line.split() for line in machines.log_file("n1").read_text().splitlines())
         assert int(waits_ms["stuck"]) < 60  # of virtual time
         assert int(waits_ms["busy"]) < 60

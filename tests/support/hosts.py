@@ -4,6 +4,8 @@ import asyncio
 import subprocess
 import sys
 
+from msgspec.structs import replace
+
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.raft.service import RaftService
 from splitbrain.harness.definition.plan import draw
@@ -20,7 +22,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 """
 
 
-def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=None, on_site=None):
+def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=None, on_site=None, **fields):
     """Run one command on each node until all have ended; return the machines, whose logs hold the output."""
     from splitbrain.harness.addons.virtual.machines import VirtualMachines  # noqa: PLC0415 - only on Linux
 
@@ -28,7 +30,7 @@ def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=No
     plan = draw(Config(cluster="virtual", nodes=len(commands), faults=(), time_limit_s=1), seed)
     by_node, service = dict(zip(plan.nodes, commands, strict=True)), RaftService()
     service.argv = lambda _python, node, *_, **__: list(map(str, by_node[node]))
-    machines = VirtualMachines(plan, service, directory, tracer)
+    machines = VirtualMachines(replace(plan, **fields), service, directory, tracer)
     machines.site_listener = machines._on_site = on_site  # there is no supervisor to record incarnations
     return _run_to_end(machines, limit_s, on_open)
 

@@ -72,7 +72,6 @@ from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, Meter, Proces
 #: Each node draws its GOMAXPROCS from these. With 1, Go makes a quarter fewer system calls; 2 gives more interleavings.
 GO_PROCESSORS = ("1", "1", "1", "2")
 RETRIES_PER_FAILOVER = 20
-HIDDEN_KERNEL_REVISION = 2  # the hosts of older plans see the real kernel, as they did when those first ran
 
 
 class VirtualMachines(Machines):
@@ -113,7 +112,7 @@ class VirtualMachines(Machines):
         self.site_listener: SiteListener | None = None
         self._internet = Internet(self.loop, self.links, self.traffic)
         self._tracer = tracer
-        self._hides_kernel = plan.revision >= HIDDEN_KERNEL_REVISION
+        self._hides_kernel = plan.hides_kernel
         # Each node's file of Antithesis assertions, as the node sees it.
         self._assertion_files: dict[str, Path] = {}
         self._disks: dict[str, VirtualDisk] = {}

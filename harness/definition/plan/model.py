@@ -23,10 +23,9 @@ import msgspec
 
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
 from splitbrain.harness import parts
-from splitbrain.harness.definition import drivers, workloads
+from splitbrain.harness.definition import drivers, migrations, workloads
 from splitbrain.harness.definition.config import Config, located, paths, validate
 from splitbrain.harness.definition.config.credentials.settings import concealed
-from splitbrain.harness.definition.config.stored import migrated
 from splitbrain.harness.definition.config.system_profiles import (
     DATABASE,
     FIXED_PRIMARY,
@@ -58,8 +57,6 @@ from splitbrain.nemesis.plan.timing import Timing
 from splitbrain.nemesis.target import MemberTraits
 
 PLAN_VERSION = 1
-#: Raise it for a change of what runs send or when, so that stored plans still replay byte for byte.
-REVISION = 4
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
 LIVENESS_OVERLAP_MS = 5_000.0  # with liveness, faults are drawn this far past the time limit
 BEYOND_S_MAX = 60.0  # how far past the time limit an operation or fault may be planned
@@ -85,23 +82,30 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             its suite. The other system options were drawn from the seed.
         is_application: whether the system was treated as an application.
         reseed: on virtual time, the moment from which the run draws its random numbers from another seed, or None.
-        profile: for unmodified servers, the name of the system's profile; empty up to release 0.5.0.
-        cpu_model: the CPU that virtual nodes see. Up to release 0.5.0 it was empty, which means the real one.
+        profile: for unmodified servers, the name of the system's profile.
+        cpu_model: the CPU that virtual nodes see; empty for the real one.
         follows_elections: whether a script of `nemesis.plan.failovers` runs on unmodified servers. Leaders are then
             polled promptly, virtual TCP does not back off, and outages are expected.
         majority_writes: with `Config.bare_majorities`, unused writes with which the majorities are probed.
         is_recording: whether it has the operations and faults of a run on real time, as they happened. Its clients
             follow the first leader, and its clock waits for a slower cluster (`harness.run.plan_clock`).
         has_gradual_disk_errors: on unmodified servers, whether a full disk stores the part of a write that fits, and a
-            node runs on for a while after a failed sync. Older plans lack it.
-        ignores_startup_output: see `harness.clusters.real.poll_timer`. Plans up to release 0.8.0 lack it.
+            node runs on for a while after a failed sync.
+        ignores_startup_output: see `harness.clusters.real.poll_timer`.
         has_deadlines: on unmodified servers, whether a fault whose event does not come is injected at a deadline.
-            Plans up to release 0.8.0 lack it, and so do those with a user's fault plan.
+            A plan with a user's faults has none.
         follows_acknowledgements: whether the keys and clients of `ops` are chosen during the run
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
-        revision: on unmodified servers, `REVISION` when the plan was drawn; 0 up to release 0.9.0.
         load_end_ms: when the deadline of a budget ended the load of the stored run, or None.
-        marks_final_reads: whether the run records where its final reads begin. Plans up to release 0.11.0 lack it.
+        marks_final_reads: whether the run records where its final reads begin.
+        probes_nodes: whether the run may send further requests for evidence that each node takes part.
+        hides_kernel: whether virtual nodes see the same kernel on every machine.
+        waits_for_late_majorities: whether the last attempt of a bare majority goes on, in case the system is waiting
+            for the other nodes.
+        goes_on_without_cut_off_nodes: whether an episode begins although a lasting partition keeps a voter from
+            catching up.
+        maps_leaders: whether the current leader stands for `FaultEvent.leader`, as it always does in a replay.
+        avoids_idle_work: whether a run on virtual time leaves out the polls and wake-ups that can show nothing new.
     """
 
     version: int
@@ -131,40 +135,14 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     has_deadlines: bool = False
     ignores_startup_output: bool = False
     follows_acknowledgements: bool = False
-    revision: int = 0
     load_end_ms: int | None = None
     marks_final_reads: bool = False
-
-    @property
-    def probes_nodes(self) -> bool:
-        """Whether the run may send further requests for evidence that each node takes part."""
-        return self.revision >= 1
-
-    @property
-    def waits_for_late_majorities(self) -> bool:
-        """Whether the last attempt of a bare majority goes on, in case the system is waiting for the other nodes."""
-        return self.revision >= 3
-
-    @property
-    def goes_on_without_cut_off_nodes(self) -> bool:
-        """Whether an episode begins although a lasting partition keeps a voter from catching up."""
-        return self.revision >= 4
-
-    @property
-    def maps_leaders(self) -> bool:
-        """Whether the current leader stands for `FaultEvent.leader`, although the plan is no replay."""
-        return self.revision >= 4 and not self.is_replay
-
-    @property
-    def avoids_idle_work(self) -> bool:
-        """Whether a run on virtual time leaves out the polls and the wake-ups that can show nothing new."""
-        return self.revision >= 4
-
-
-class _StoredSettings(msgspec.Struct):
-    """The settings that are actually present in a plan file, before defaults are applied."""
-
-    config: dict[str, msgspec.Raw]
+    probes_nodes: bool = False
+    hides_kernel: bool = False
+    waits_for_late_majorities: bool = False
+    goes_on_without_cut_off_nodes: bool = False
+    maps_leaders: bool = False
+    avoids_idle_work: bool = False
 
 
 class Conventions(Protocol):
@@ -267,7 +245,12 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         has_gradual_disk_errors=has_real_servers,
         has_deadlines=has_real_servers and waits_for_event,
         follows_acknowledgements=_follows_acknowledgements(config),
-        revision=REVISION if has_real_servers else 0,
+        probes_nodes=has_real_servers,
+        hides_kernel=has_real_servers,
+        waits_for_late_majorities=has_real_servers,
+        goes_on_without_cut_off_nodes=has_real_servers,
+        maps_leaders=has_real_servers,
+        avoids_idle_work=has_real_servers,
         marks_final_reads=True,
     )
 
@@ -520,18 +503,15 @@ def read_adapted(path: Path, adapt: Callable[[Plan], Plan], *, allow_code: bool)
     except OSError as error:
         raise ConfigError(f"plan {path}: {error.strerror}; give the directory of a stored run") from None
     try:
-        plan = msgspec.json.decode(migrated(data), type=Plan, strict=False)  # so that 200.0 is a valid int
+        plan = msgspec.json.decode(
+            migrations.plan_document(data), type=Plan, strict=False
+        )  # so that 200.0 is a valid int
     except msgspec.DecodeError as error:
         reason = documents.with_line(str(error), data) + allowed_values_hint(str(error))
         raise ConfigError(f"plan {path}: {reason}; fix the file or run again") from None
     if plan.version != PLAN_VERSION:
         raise ConfigError(
             f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
-        )
-    # Plans from before the setting `crash_model` existed used the ordered model.
-    if "crash_model" not in msgspec.json.decode(data, type=_StoredSettings).config:
-        plan = msgspec.structs.replace(
-            plan, config=msgspec.structs.replace(plan.config, crash_model="ordered")
         )
     # Paths in the file are resolved for this checkout. A failure that a nightly run saved is recognized by its record,
     # and a stored run by its history.

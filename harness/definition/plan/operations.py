@@ -67,7 +67,7 @@ class LivenessPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         ops: the operations of the core's clients, in order.
         needed: the number of operations that each of these clients must complete.
         bound_ms: the time limit for that.
-        by_kind: whether every kind of operation must complete. Older plans accept any operations.
+        by_kind: whether every kind of operation must complete. Otherwise any operations count.
     """
 
     core: tuple[str, ...]

@@ -19,7 +19,8 @@ from typing import Any, Self
 
 import msgspec
 
-from splitbrain.harness.definition.config import Config, paths, stored
+from splitbrain.harness.definition import migrations
+from splitbrain.harness.definition.config import Config, paths
 from splitbrain.harness.definition.config.choices import Fit
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.config.own_code import short
@@ -170,7 +171,7 @@ def resume(path: Path) -> ResultsFile:
         data = path.read_bytes()
         complete_lines = data[: data.rfind(b"\n") + 1]
         lines = complete_lines.splitlines()
-        header = msgspec.json.decode(stored.migrated(lines[0] if lines else b""), type=Header)
+        header = msgspec.json.decode(migrations.sweep_header(lines[0] if lines else b""), type=Header)
         header = msgspec.structs.replace(header, config=paths.located(header.config, path))
         done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
         if len(complete_lines) < len(data):

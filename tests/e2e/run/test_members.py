@@ -9,7 +9,7 @@ from msgspec.structs import replace
 import splitbrain
 from splitbrain.harness.definition.config import Config, Resolved
 from splitbrain.harness.definition.config.situations import Situation
-from splitbrain.harness.definition.plan.model import REVISION, draw
+from splitbrain.harness.definition.plan.model import draw
 from splitbrain.harness.run.checks import reach
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
@@ -285,11 +285,11 @@ def test_another_fault_does_not_excuse_a_wiped_node(cli, adapters, name, faults)
     assert "recovery was not tested" not in done.stdout
 
 
-@pytest.mark.parametrize(("revision", "goes_on"), [(REVISION, True), pytest.param(3, False, marks=LONG)])
-def test_episodes_go_on_while_a_voter_stays_away(adapters, revision, goes_on):
+@pytest.mark.parametrize("goes_on", [True, pytest.param(False, marks=LONG)])
+def test_episodes_go_on_while_a_voter_stays_away(adapters, goes_on):
     kinds = ("transfer-interrupted", "background-absence")
     config = sweep_of(adapters).config.replace(faults=kinds, nodes=5, time_limit_s=12, rate_hz=10)
-    run = splitbrain.run(replace(draw(config, 0), revision=revision))
+    run = splitbrain.run(replace(draw(config, 0), goes_on_without_cut_off_nodes=goes_on))
     faults = json.loads((run.directory / files.RESULTS).read_text())["fault_events"]
     (absence,) = (fault for fault in faults if fault["kind"] == "background-absence")
     transfers_s = [fault["start_s"] for fault in faults if "membership transfer" in fault["description"]]

@@ -38,7 +38,7 @@ BOTH_WAYS = {("n1", "n2"), ("n2", "n1")}
 def run(host_tracer, tmp_path_factory):
     """Run a script on n1 and on n2, with a partition between two times; return their output."""
 
-    def run_scripts(*scripts, partition=(), links=BOTH_WAYS, seed=1, on_open=lambda _: None):
+    def run_scripts(*scripts, partition=(), links=BOTH_WAYS, seed=1, on_open=lambda _: None, **fields):
         def schedule(machines):
             on_open(machines)
             for at_s in partition:
@@ -46,7 +46,7 @@ def run(host_tracer, tmp_path_factory):
 
         commands = [[sys.executable, "-uSc", HEAD + textwrap.dedent(script)] for script in scripts]
         machines = run_on_hosts(
-            host_tracer, tmp_path_factory.mktemp("run"), commands, seed=seed, on_open=schedule
+            host_tracer, tmp_path_factory.mktemp("run"), commands, seed=seed, on_open=schedule, **fields
         )
         assert machines.facts()["preempted_hosts"] == []
         return [machines.log_file(node).read_text().strip() for node in machines.plan.nodes]
@@ -442,6 +442,5 @@ def test_hosts_see_no_control_groups_of_this_machine(run):
     assert run(whole, parts) == [r"'0::/\n' ['cgroup.controllers']", r"b'0::' b'/\n' b''"]
 
 
-def test_hosts_of_an_older_plan_see_the_real_kernel(run, monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.definition.plan.model.REVISION", 1)
-    assert run("print(os.uname().release)") == [os.uname().release]
+def test_hosts_of_an_older_plan_see_the_real_kernel(run):
+    assert run("print(os.uname().release)", hides_kernel=False) == [os.uname().release]
