@@ -146,11 +146,6 @@ DELETES, SCANS, ATOMIC_SCANS, WATCHED_DELETES = "deletes", "scans", "atomic-scan
 WIPES, WORKLOADS = "wiped-members", "workloads"
 #: The subjects that need no built-in fault.
 WITHOUT_FAULTS = frozenset({DIGESTS, TERMS, DELETES, SCANS, ATOMIC_SCANS, PAYLOADS, REWRITES, WORKLOADS})
-#: The subjects that need several servers with the same data.
-OF_REPLICAS = frozenset({
-    LEADS, DIGESTS, TERMS, QUORUMS, WIPES, Situation.FULL_RESTART, Situation.BARE_MAJORITIES, Situation.MEMBER_REMOVED,
-    Situation.LEADER_TRANSFER, Situation.LEADER_CLOCK,
-})  # fmt: skip
 
 
 class Subject(NamedTuple):

@@ -296,7 +296,7 @@ class Client:
 
         outcome = self._outcome_of_result(returned, operation, key, value)
         # After the HTTP status "202 Accepted", the server may yet have to perform the request. So mark the outcome as
-        # provisional; `record.acceptances` decides after the run whether it holds. An update needs no mark if the user
+        # provisional; `store.acceptances` decides after the run whether it holds. An update needs no mark if the user
         # has declared that effects may lag.
         if self._context.effects.is_only_accepted and (operation.reads or not self._acknowledges_early()):
             outcome["is_only_accepted"] = True

@@ -28,7 +28,7 @@ VERSION = 2  # of the index format
 WHY_CHARS_MAX = 200  # the maximum length of `Row.why`
 # The timestamp that begins a run's name.
 _START_TIME = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(?=-|\Z)")
-#: The names that `record.store.create` gives.
+#: The names that `store.store.create` gives.
 _RUN_NAME = re.compile(r"\d{8}T\d{6}-.+-.+-seed-?\d+(-\d+)?|.+-.+-seed-?\d+-[0-9a-f]{8}")
 _HISTORY_START = b'{"splitbrain":'
 _RUN_FILES = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})  # any of these marks a run directory

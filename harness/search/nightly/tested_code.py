@@ -36,7 +36,7 @@ class Digests(NamedTuple):
 
     Attributes:
         current: the one that this release stores.
-        earlier: those that earlier releases stored for the same code; see `record.own_files`.
+        earlier: those that earlier releases stored for the same code; see `store.own_files`.
     """
 
     current: str

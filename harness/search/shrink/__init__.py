@@ -3,8 +3,7 @@
     cut            drops the end of a plan, which needs no search and comes first
     driver         the search that all kinds share: budget, candidates already run, the best case so far
     simulated      the passes for a plan in the simulator
-    real_nodes     the passes for a plan on real nodes; those for a scenario are in `harness.addons.asyncio.shrinker`
-    faults_only    the pass for a test that drives a cluster
+    real_nodes     the passes for a plan on real nodes; those for async tests are in `harness.addons.asyncio`
     attempt        runs a plan in memory and locates its violations
 
 Candidates come from delta debugging and `edits` (systematic), from `mutations` and `leader_churn` (random),

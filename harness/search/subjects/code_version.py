@@ -33,7 +33,7 @@ class PlanCode:
 
     Attributes:
         current: the one that this release stores.
-        earlier: the one that each earlier release would have stored, by its version; see `record.own_files`.
+        earlier: the one that each earlier release would have stored, by its version; see `store.own_files`.
     """
 
     current: str

@@ -2,8 +2,7 @@
 
 loop           the seed loop of `sweep`, `nightly`, `sim run`, `maelstrom`, `hunt`, `workloads --measure` and pytest
 tally          counts, failures grouped by signature, and the rules of the overall verdict
-pool, dask     worker processes, local or on a Dask cluster
-remote         the code that runs on a Dask worker
+pool           local worker processes; `harness.addons.dask` has remote ones
 results_file   the file from which a sweep resumes
 hunt           mutation testing: how soon a sweep finds each bug that can be seeded into the built-in Raft store
 """
