@@ -40,7 +40,7 @@ from splitbrain.checkers.judge.choice import (
 from splitbrain.checkers.judge.doubts import Inquiry, Outcome, question
 from splitbrain.checkers.judge.errors import ErrorCounts, doubts_on_bare_failures, doubts_on_sentinels
 from splitbrain.checkers.judge.judgement import Judgement, limited_by_evidence
-from splitbrain.checkers.judge.leniency import excused_revisions
+from splitbrain.checkers.judge.leniency import doubts_on_revisions
 from splitbrain.checkers.judge.selection import SECONDARY_CHECKERS, resolve_name, select, takes_transactions
 from splitbrain.checkers.judge.stored_verdict import compared_with_test, stored_verdicts
 from splitbrain.checkers.judge.strength import with_strength
@@ -407,8 +407,8 @@ def _with_doubts_tested(
     if validity == "valid" and not request.doubts_pass:
         return judged, []
     if validity == "valid" and not request.checks_revisions:
-        revisions = excused_revisions(judged.history or history, judged.model)
-        judged = replace(judged, unchecked={**judged.unchecked, **dict(revisions)})
+        revisions = doubts_on_revisions(judged.history or history, judged.model)
+        judged = replace(judged, doubts=(*judged.doubts, *revisions))
     guesses: dict[str, Assumption] = {}  # those that only a check under another meaning has made, by subject
 
     def recheck(meaning: Alternative) -> Outcome:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import Literal
 
 from msgspec import structs
 
@@ -29,43 +30,46 @@ NULLS, REVISIONS = "nulls", "revisions"
 Excuse = tuple[Unchecked, Doubt]
 
 
-def _excuse(part: str, events: Sequence[Op], example: str, chosen: str, *stricter: Alternative) -> Excuse:
-    """Describe a part of these events, which the check has left out; `example` shows that of the first."""
+def _doubt(part: str, op: Op, shown: str, chosen: str, *stricter: Alternative) -> Doubt:
+    """Return the doubt about a part of the events that are like `op`; `shown` is its value there."""
+    noun = {NULLS: "result", REASONS: "failure", REVISIONS: "revision"}.get(part, part)
+    subject = f"the {noun} of the {op.f} at index {op.index} ({shown})"
+    remedy = assume_option(NON_ATOMIC if part == "atomicity" else part)
+    return Doubt(subject, VALID, stricter, remedy, chosen, topic=f"{part} of {op.f}")
+
+
+def _excuse(
+    part: Literal["nulls", "atomicity"], events: Sequence[Op], shown: str, chosen: str, stricter: Alternative
+) -> Excuse:
+    """Count a part of these events, for a pass that is not tried again, such as that of a stored run."""
     first = events[0]
     unchecked = Unchecked(
-        part=part,  # type: ignore[arg-type]
-        f=", ".join(sorted({op.f for op in events})),
-        count=len(events),
-        example=example,
-        index=first.index,
-        options=(stricter[0].option,),
+        part=part, f=first.f, count=len(events), example=shown, index=first.index, options=(stricter.option,)
     )
-    noun = {NULLS: "result", REASONS: "failure", REVISIONS: "revision"}.get(part, part)
-    subject = f"the {noun} of the {first.f} at index {first.index} ({example})"
-    remedy = assume_option(NON_ATOMIC if part == "atomicity" else part)
-    return unchecked, Doubt(subject, VALID, stricter, remedy, chosen, topic=f"{part} of {unchecked.f}")
+    return unchecked, _doubt(part, first, shown, chosen, stricter)
 
 
-def excused_observations(history: History, model: Model) -> Iterator[Excuse]:
-    """Yield the reads of null and the failed comparisons that a lenient model has excused."""
-    if not isinstance(model, Register | MultiRegister):
+def excused_nulls(history: History, model: Model) -> Iterator[Excuse]:
+    """Yield the reads of null that a lenient model has excused."""
+    if not isinstance(model, Register | MultiRegister) or model.strict_nil or NULLS in history.ignored:
         return
-    name = LENIENT_MODELS.get(model.name, model.name)
-    if not model.strict_nil and NULLS not in history.ignored and (nulls := _suspect_nulls(history, model)):
-        stricter = replace(model, name=name, strict_nil=True)
+    if nulls := _suspect_nulls(history, model):
+        stricter = replace(model, name=LENIENT_MODELS.get(model.name, model.name), strict_nil=True)
         absent = Alternative(target=stricter, meaning="if a read of null means that the key is absent")
-        yield _excuse(NULLS, nulls, "null", "was taken to match any value", absent)
+        yield _excuse("nulls", nulls, "null", "was taken to match any value", absent)
+
+
+def doubts_on_comparisons(history: History, model: Model) -> Iterator[Doubt]:
+    """Yield a doubt if a cas has found another value, and the model draws no conclusion from that."""
     if not isinstance(model, Register) or model.uses_mismatch or REASONS in history.ignored:
         return
-
-    def is_failed_comparison(op: Op) -> bool:
-        return op.type == "fail" and is_mismatch(op, bare=history.bare_mismatch)
-
-    if any(map(is_failed_comparison, history.samples)):
-        differs = Alternative(target=replace(model, name=name, uses_mismatch=True), meaning=IF_MISMATCH)
-        yield _excuse(
-            REASONS, list(filter(is_failed_comparison, history.lines)), "mismatch", SAYS_NOTHING, differs
-        )
+    for op in history.samples:
+        if op.type == "fail" and is_mismatch(op, bare=history.bare_mismatch):
+            stricter = replace(model, name=LENIENT_MODELS.get(model.name, model.name), uses_mismatch=True)
+            yield _doubt(
+                REASONS, op, "mismatch", SAYS_NOTHING, Alternative(target=stricter, meaning=IF_MISMATCH)
+            )
+            return
 
 
 def _null_reads(events: Sequence[Op]) -> list[Op]:
@@ -98,15 +102,15 @@ def excused_atomicity(history: History, model: Model) -> Iterator[Excuse]:
         yield _excuse("atomicity", events, example, "was not required", atomic)
 
 
-def excused_revisions(history: History, model: Model | None) -> Iterator[Excuse]:
-    """Yield the revisions that the model, or a checker if that is None, has not used."""
+def doubts_on_revisions(history: History, model: Model | None) -> Iterator[Doubt]:
+    """Yield the doubts about revisions that the model, or a checker if that is None, has not used."""
     if REVISIONS in history.ignored or not history.has_revisions():
         return
     by_checker = Alternative(
         target=CheckerCall(REVISIONS), meaning="if revisions must never repeat or go back"
     )
     stricter = [by_checker]
-    events = [op for op in history.lines if op.revision is not None]
+    events = [op for op in history.samples if op.revision is not None]
     of_scans = [op for op in events if op.f == SCAN]
     if model is not None and ("revision" in details_of(model) or model.name in REVISION_MODELS):
         events = []
@@ -117,10 +121,10 @@ def excused_revisions(history: History, model: Model | None) -> Iterator[Excuse]
         )
         stricter = [by_model, structs.replace(by_model, rewrite=_without_revisions_of_the_store)]
     if events:
-        yield _excuse(REVISIONS, events, str(events[0].revision), "was not checked", *stricter)
+        yield _doubt(REVISIONS, events[0], str(events[0].revision), "was not checked", *stricter)
     # No model checks the revision of a scan.
     if of_scans and model is not None and scans.has_scans(history, model):
-        yield _excuse(REVISIONS, of_scans, str(of_scans[0].revision), "was not checked", by_checker)
+        yield _doubt(REVISIONS, of_scans[0], str(of_scans[0].revision), "was not checked", by_checker)
 
 
 def _without_revisions_of_the_store(history: History) -> History:

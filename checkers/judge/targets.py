@@ -30,7 +30,12 @@ from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.judge.errors import with_declared_mismatches
 from splitbrain.checkers.judge.initial_objects import by_initial_value
 from splitbrain.checkers.judge.judgement import Judgement
-from splitbrain.checkers.judge.leniency import REVISIONS, excused_atomicity, excused_observations
+from splitbrain.checkers.judge.leniency import (
+    REVISIONS,
+    doubts_on_comparisons,
+    excused_atomicity,
+    excused_nulls,
+)
 from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.judge.usage import (
@@ -203,7 +208,7 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
         for new_values, doubt in ignored_new_values(history, plain):  # it names the option that checks them
             unchecked = {part: other for part, other in unchecked.items() if part.f != "cas"}
             unchecked[new_values] = doubt
-    unchecked.update(excused_observations(plain, model))
+    unchecked.update(excused_nulls(plain, model))
     if not request.is_sequential:
         unchecked.update(excused_atomicity(plain, model))
 
@@ -211,7 +216,10 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     if scans.has_scans(plain, model) and not request.is_sequential:
         if scans.declared_atomicity(plain, model) is False:
             notes.append(_BY_KEY_NOTE)
-    return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials).noting(notes)
+    doubts = tuple(doubts_on_comparisons(plain, model))
+    return Judgement(
+        [verdict], model, history=plain, unchecked=unchecked, trials=trials, doubts=doubts
+    ).noting(notes)
 
 
 def _without_refusals(history: History) -> History:

@@ -17,7 +17,7 @@ class Unchecked:
     """One part of the operations of one name, which the check left out.
 
     Attributes:
-        part: what was left out. ``reasons`` are the errors that may mean a lost key or a mismatch.
+        part: what was left out. ``reasons`` are the errors of reads that may mean a lost key.
             ``errors`` are programming and decoding errors, which ``--assume harmless-errors`` covers too.
             ``atomicity`` is whether each scan read its keys at one moment.
         f: the name of the operations.
@@ -27,7 +27,7 @@ class Unchecked:
         options: the command-line options that check the part, as alternatives; empty if none does.
     """
 
-    part: Literal["results", "arguments", "reasons", "errors", "nulls", "revisions", "atomicity"]
+    part: Literal["results", "arguments", "reasons", "errors", "nulls", "atomicity"]
     f: str
     count: int
     example: str
@@ -48,7 +48,7 @@ class Unchecked:
         risk = ""
         if self.part == "errors" and RECORDER_ERROR not in self.example:
             risk = ", which may hide a lost or damaged value"
-        elif self.part in {"reasons", "nulls"} and self.f != "cas":
+        elif self.part in {"reasons", "nulls"}:
             risk = ", which may mean a lost key"
         return f"{opening}{risk}; {self.remedy()}"
 
