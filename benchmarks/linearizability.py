@@ -352,7 +352,7 @@ def main():
     if options.without == "quick":
         easy_keys.decide = lambda *_: easy_keys.Results({}, {})
     elif options.without == "level":
-        compiled_search.search = search
+        compiled_search.search = lambda problem, meter, orders, **_: search(problem, meter, orders)
     results = []
     if not options.json:
         print(f"Python {platform.python_version()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
