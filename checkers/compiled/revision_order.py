@@ -11,8 +11,8 @@ change gets the first revision at which a read saw its value, and is left out if
 from __future__ import annotations
 
 from splitbrain.checkers.compiled import use_compiled
-from splitbrain.checkers.compiled.arrays import Column, Ints, Vector, full, sort_order, take
-from splitbrain.checkers.compiled.events import HAS_REVISION
+from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector, full, sort_order, take
+from splitbrain.checkers.compiled.events import F_SHIFT, HAS_REVISION, NIL, OK, WORD_MASK, EventTable
 from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, READ, WRITE, Pairs
 from splitbrain.checkers.compiled.zones import UNPLACED
 
@@ -70,6 +70,53 @@ def order_by_revisions(
         if is_change:
             last_revision[k], value[k] = revision[i], written
     return column
+
+
+def revisions_rise(pairs: Pairs, forms: Ints, by_key: bool, skips_absent: bool) -> bool:
+    """Prove that `checkers.workloads.revisions` finds no anomaly; False proves nothing.
+
+    `forms` maps the word of each f to `WRITE` for a change, `READ` for another operation on one key, or -1. It is
+    stricter than that checker, since it takes events with equal times in their listed order.
+    """
+    table: EventTable = pairs.table
+    operation_at: Ints = full(table.label.size, -1)
+    for operation in range(pairs.invocation.size):
+        operation_at[pairs.invocation.items[operation]] = operation
+        if pairs.outcome(operation) == OK:
+            operation_at[pairs.completion.items[operation]] = operation
+    keys: Numbering = Numbering()
+    created: Numbering = Numbering()
+    highest_of_key: Ints = full(pairs.invocation.size, -NEVER)
+    floor: Ints = full(
+        pairs.invocation.size, 0
+    )  # the highest revision that had been returned at its invocation
+    highest = -NEVER
+    for place in range(len(operation_at)):
+        operation = operation_at[place]
+        if operation < 0:
+            continue
+        invoked_at = pairs.invocation.items[operation]
+        form = forms[(table.label.items[invoked_at] >> F_SHIFT) & WORD_MASK]
+        key = keys.number(0, table.key.items[invoked_at])
+        if form < 0:
+            return False
+        if place == invoked_at:
+            floor[operation] = highest_of_key[key] if by_key and form == READ else highest
+            continue
+        if table.label.items[place] & HAS_REVISION == 0:
+            continue
+        revision = table.revision.items[place]
+        if skips_absent and form == READ and revision == 0 and table.value.items[place] == NIL:
+            continue
+        if revision < floor[operation]:
+            return False
+        if form == WRITE:
+            if revision == floor[operation] or created.find(0, revision) >= 0:
+                return False
+            created.number(0, revision)
+        highest = max(highest, revision)
+        highest_of_key[key] = max(highest_of_key[key], revision)
+    return highest != -NEVER
 
 
 use_compiled(globals())

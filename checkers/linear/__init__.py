@@ -27,11 +27,12 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 
-from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
+from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, why_empty
 from splitbrain.checkers.history.events import part_with_keys
@@ -39,16 +40,20 @@ from splitbrain.checkers.history.synonyms import with_invoked_writes
 from splitbrain.checkers.history.ties import has_ties, in_line_order
 from splitbrain.checkers.history.values import thaw
 from splitbrain.checkers.linear import scans, transactions
-from splitbrain.checkers.linear.check import Check
+from splitbrain.checkers.linear.check import USER_MODEL_PATIENCE_S, Check
 from splitbrain.checkers.linear.columns import as_register
+from splitbrain.checkers.linear.problem import Meter
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
 from splitbrain.checkers.models.objects import Counter
 from splitbrain.checkers.models.revisions import KeyModel, RevisionKv
 from splitbrain.checkers.models.validation import (
     ModelError,
     NewTraitError,
+    UserModel,
     as_recorded,
+    check_purity,
     interrupting_hung_calls,
+    remarks_of,
     validate_model,
 )
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
@@ -276,7 +281,35 @@ def _by_intervals(
         verdict = _decide_transactions(history, model, budget, explain=explain)
         if verdict is not None:
             return verdict
+    if algorithm == "auto" and isinstance(model, UserModel):
+        return _by_users_model(history, model, budget, explain=explain)
     return Check(history, model, budget, algorithm, explain=explain).run()
+
+
+def _by_users_model(history: History, model: UserModel, budget: Budget, *, explain: bool) -> Verdict:
+    """Prove the easy keys on columns, and check the others."""
+    from splitbrain.checkers.linear.shared_steps import prove  # noqa: PLC0415 - only for these models
+
+    meter = Meter(budget.configurations // 2, budget.bytes_max, now_s() + budget.seconds_left())
+    proved = None
+    # If the budget runs out, the check of the whole history reports that.
+    with suppress(OverBudget), guarded(budget, len(history), USER_MODEL_PATIENCE_S):
+        proved = prove(history, model, meter)
+    if proved is None:
+        return Check(history, model, budget, explain=explain).run()
+    if len(proved.rest):
+        left = replace(budget, configurations=max(1, budget.configurations - meter.used))
+        verdict = Check(proved.rest, model, left, explain=explain).run()
+    else:
+        check_purity(model)
+        notes = (*history.notes, *remarks_of(model))
+        verdict = Verdict(valid="valid", model=model.name, algorithm="wgl-dfs", notes=notes)
+    return replace(
+        verdict,
+        operations=verdict.operations + proved.operations,
+        keys=verdict.keys + proved.keys,
+        configurations=verdict.configurations + meter.used,
+    )
 
 
 def _decide_transactions(

@@ -44,7 +44,14 @@ from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.linear import easy_keys, refutations
 from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_events
 from splitbrain.checkers.linear.intervals import refute
-from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem, groups_of
+from splitbrain.checkers.linear.problem import (
+    Levels,
+    Meter,
+    Problem,
+    compile_problem,
+    groups_of,
+    straight_steps_max,
+)
 from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
@@ -73,7 +80,7 @@ if TYPE_CHECKING:
 _INTERPRETED_STEPS = 4_000
 #: Extra time before `guarded` interrupts the check, so that `checkers.models.watchdog` can first report which call of
 #: a user's model hangs.
-_USER_MODEL_PATIENCE_S = 3.0
+USER_MODEL_PATIENCE_S = 3.0
 #: For a key with more operations than this, only the clashing operations are decoded for the explanation.
 _EXPLAINED_WHOLE_MAX = 4_000
 #: The step limit for an excerpt of such a key.
@@ -81,9 +88,6 @@ _EXCERPT_STEPS = 20_000
 
 #: Once a key has failed, the searches of all other keys share this many configurations.
 _STEPS_AFTER_FAILURE = 10_000
-#: Limits on the steps that `Check._by_straight_search` may waste on backtracking. The first applies to short keys, and
-#: the second is the base for long ones.
-_DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
 #: The step limit of `checkers.linear.revision_search`.
 _REVISION_STEPS_PER_OPERATION = 50
 
@@ -148,7 +152,7 @@ class Check:
 
     def run(self) -> Verdict:
         """Check all keys and return the verdict."""
-        patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, UserModel) else 0.0
+        patience_s = USER_MODEL_PATIENCE_S if isinstance(self.model, UserModel) else 0.0
         try:
             with guarded(self.budget, len(self.history), patience_s):
                 self._decide()
@@ -332,8 +336,7 @@ class Check:
         from splitbrain.checkers.linear.compiled_search import straight_order  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
-        detours = min(_DETOURS_PER_OPERATION * len(operations), _DETOURS + len(operations) // 2)
-        meter = self._meter(key, min(len(operations) + detours, self.budget.configurations // 2))
+        meter = self._meter(key, min(straight_steps_max(len(operations)), self.budget.configurations // 2))
         if meter is None:
             return False
         problem = compile_problem(operations, self.model)

@@ -366,6 +366,14 @@ class Levels:
 #: Estimated bytes that a remembered configuration takes in this implementation.
 CONFIG_BYTES = 320
 _CLOCK_EVERY = 64  # configurations between two reads of the clock
+#: Limits on the steps that the straight search may waste on backtracking. The first applies to short keys, and the
+#: second is the base for long ones.
+_DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
+
+
+def straight_steps_max(operations: int) -> int:
+    """Return the step limit of `checkers.compiled.straight_search` for a key with so many operations."""
+    return operations + min(_DETOURS_PER_OPERATION * operations, _DETOURS + operations // 2)
 
 
 class Exhausted(Exception):

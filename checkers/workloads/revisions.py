@@ -23,12 +23,16 @@ queue, counts as a read.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Hashable, Iterator
 from heapq import heappop, heappush
 from typing import Any
 
-from splitbrain.checkers.history import SCAN, CheckerCallError, History, HistoryError
+from splitbrain.checkers.compiled.pairing import READ, WRITE
+from splitbrain.checkers.compiled.revision_order import revisions_rise
+from splitbrain.checkers.history import READS, SCAN, CheckerCallError, History, HistoryError
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.events import Events, pairs_of
 from splitbrain.checkers.history.scans import as_scans, parse_scan
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.verdict import Verdict
@@ -59,6 +63,8 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     """
     if reads not in ("key", "store"):
         raise CheckerCallError(f"option reads of checker {NAME} is {reads!r}; give key or store")
+    if verdict := _pass_on_columns(history, by_key=reads == "key"):
+        return verdict
     calls = calls_of(as_scans(history))
     with_revision = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
     if reads == "key" and any(call.f in DELETING for call in calls):
@@ -82,6 +88,22 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
             findings.add("backwards", call.complete.index, message, proof=[predecessor])
     cause = "" if with_revision else "no response has a revision: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
+
+
+def _pass_on_columns(history: History, *, by_key: bool) -> Verdict | None:
+    """Return the pass of a history of registers whose events are in columns; None if the full check is needed."""
+    lines = history.lines
+    pairs = (
+        pairs_of(history, needs_indexes=False) if isinstance(lines, Events) and lines.has_all_fields else None
+    )
+    if pairs is None:
+        return None
+    form_by_name = dict.fromkeys(CHANGING, WRITE) | dict.fromkeys(READS | REMOVALS, READ)
+    words = pairs.table.words
+    forms = array("q", (form_by_name.get(words.text(word), -1) for word in range(words.starts.size - 1)))
+    if not revisions_rise(pairs, forms, by_key, by_key and not DELETING.isdisjoint(history.client_fs())):
+        return None
+    return Findings().verdict(NAME, pairs.invocation.size, len(pairs.key_codes()), "")
 
 
 def _with_highest_predecessor(calls: list[Call], *, by_key: bool) -> Iterator[tuple[Call, Call | None]]:
