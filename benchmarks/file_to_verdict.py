@@ -348,6 +348,8 @@ def programs(options, shape, path):
         ]
     if ".mapped" in path.suffixes:
         arguments += [f"--field={role}={name}" for role, name in OTHER_NAMES.items()]
+    if ".joined" in path.suffixes:
+        arguments += ["--order", "time"]
     found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}
     if options.porcupine and shape != "transactions":
         found["Porcupine"] = lambda: run(

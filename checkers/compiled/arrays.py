@@ -293,4 +293,12 @@ def is_rising(values: Ints, step: int) -> bool:
     return True
 
 
+def number_in_place(codes: Ints) -> Column:
+    """Replace each code with its index among the distinct ones, and return those."""
+    distinct: Numbering = Numbering()
+    for n in range(len(codes)):
+        codes[n] = distinct.number(0, codes[n])
+    return distinct.second.column()
+
+
 use_compiled(globals())

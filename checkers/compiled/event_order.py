@@ -1,4 +1,4 @@
-"""Tests on the order of a history's events, from which `checkers.interpret.order` infers how the file is sorted.
+"""Tests on the order of a history's events, for `checkers.interpret.order`.
 
 The arguments are columns of a `checkers.compiled.events.EventTable`.
 
@@ -47,21 +47,6 @@ def split_processes(time: Ints, process: Ints, label: Ints, unused: int) -> Colu
             new_process[position] = new_process[previous]
         last_event.items[client] = position + 1
     return column_of(new_process)
-
-
-def is_grouped(time: Ints, values: Ints, mask: int) -> bool:
-    """Whether the file is grouped by ``values & mask``, for example by process.
-
-    A *run* is a stretch of events whose times do not decrease. Each masked value must occur in only one run.
-    """
-    distinct: Numbering = Numbering()
-    earlier_value_count = 0  # the number of values in the runs before this one
-    for position in range(len(time)):
-        if position > 0 and time[position] < time[position - 1]:
-            earlier_value_count = distinct.first.size
-        if distinct.number(values[position] & mask & 3, values[position] & mask) < earlier_value_count:
-            return False
-    return True
 
 
 def first_fall(values: Ints) -> int:

@@ -152,7 +152,7 @@ class EventTable:
     texts: TextTable
     words: TextTable
     _types: Any  # the names of `INVOKE`, `OK`, `FAIL` and `INFO`
-    _word_numbers: Any  # a cache: a dict from the name of an operation to its number in `words`
+    _word_numbers: Any  # a cache: a dict from a string to its number in `words`
     _text_codes: Any  # a cache: a dict from a string to its code
     _numbers: Any  # the fractions and huge integers
     _number_codes: Any  # a dict from each of `_numbers` to its code
@@ -229,16 +229,53 @@ class EventTable:
         if type(op.process) is not int:
             self.add(op.index, op.time_ns, 0, label | NOTE, NIL, NIL)
             return True
-        if op.f not in self._word_numbers:
-            self._word_numbers[op.f] = self.words.number_of(op.f)
-        word = self._word_numbers[op.f]
-        if word > WORD_MASK or abs(op.process) >> 63:
+        word = self._word(op.f)
+        if word < 0 or abs(op.process) >> 63:
             return False
         label |= word << F_SHIFT
         if op.error is not None:
             label |= (MISMATCH if op.error == "mismatch" else OTHER_ERROR) << ERROR_SHIFT
         self.add(op.index, op.time_ns, op.process, label, self.code(op.key, 0), self.code(op.value, 0))
         return True
+
+    def encode_whole(self, op: Any) -> bool:
+        """Append all fields of a client's `Op`, so that `decode` restores it; return False if one does not fit."""
+        if type(op.index) is not int or type(op.time_ns) is not int or type(op.process) is not int:
+            return False
+        if op.type not in self._types or (abs(op.index) | abs(op.time_ns) | abs(op.process)) >> 63:
+            return False
+        f, error, node = self._word(op.f), self._word(op.error), self._word(op.node)
+        key, value = self.code(op.key, 0), self.code(op.value, 0)
+        if f <= NO_WORD or error < 0 or node < 0 or not (self._is_whole(key) and self._is_whole(value)):
+            return False
+        label = self._types.index(op.type)
+        label |= (f << F_SHIFT) | (error << ERROR_SHIFT) | (node << NODE_SHIFT) | (FINAL if op.final else 0)
+        if op.revision is not None:
+            if type(op.revision) is not int or abs(op.revision) >> 63:
+                return False
+            label |= HAS_REVISION
+            self.revision.reserve(self.label.size + 1)
+            self.revision.items[self.label.size] = op.revision
+        self.add(op.index, op.time_ns, op.process, label, key, value)
+        return True
+
+    def _word(self, text: Any) -> int:
+        """Return the number of a word, which may be None; -1 if it can have none."""
+        if text is None:
+            return NO_WORD
+        if type(text) is not str:
+            return -1
+        if text not in self._word_numbers:
+            self._word_numbers[text] = self.words.number_of(text)
+        number = self._word_numbers[text]
+        return -1 if number > WORD_MASK or number in (NO_WORD, OTHER_ERROR) else number
+
+    def _is_whole(self, code: int) -> bool:
+        """Whether no part of a value is `OPAQUE`."""
+        for n in range(self.length(code)):
+            if not self._is_whole(self.element(code, n)):
+                return False
+        return code != OPAQUE
 
     def code(self, value: Any, depth: int) -> int:
         """Return the code of a Python value; `depth` is the number of lists around it."""

@@ -1,6 +1,6 @@
 """A scanner for JSON or EDN records with arbitrary fields, whose meaning it does not know.
 
-It fills a `checkers.compiled.layouts.Layouts`, which defines *layout* and *token*; `interpret.scanning.layouts` then
+It fills a `checkers.compiled.layouts.Layouts`, which defines *layout* and *token*; `interpret.scanning.shapes` then
 interprets each layout once. A *path* is the number of a field name, together with the field that encloses it. A *word*
 is a text that belongs to the layout, such as the name of an operation, as opposed to data.
 
@@ -13,11 +13,18 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers.compiled import use_compiled
-from splitbrain.checkers.compiled.arrays import Bytes, Column, Ints, Numbering, Vector, column_of, full
+from splitbrain.checkers.compiled.arrays import Bytes, Numbering, Vector
 from splitbrain.checkers.compiled.events import INTEGER, NIL, OPAQUE, TEXT, TextTable
 from splitbrain.checkers.compiled.layouts import ANY_TEXT, GROUP, SKIMMED, Layouts
-from splitbrain.checkers.compiled.lexer import CLOSE_MAP, CLOSE_VECTOR, NEWLINE, OPEN_MAP, Lexer
-from splitbrain.checkers.compiled.span_order import NO_RETURN
+from splitbrain.checkers.compiled.lexer import (
+    CLOSE_MAP,
+    CLOSE_VECTOR,
+    DIGIT_NINE,
+    DIGIT_ZERO,
+    NEWLINE,
+    OPEN_MAP,
+    Lexer,
+)
 from splitbrain.checkers.compiled.timestamps import TimeLexer
 
 #: The traits of a field, as bits:
@@ -26,10 +33,8 @@ from splitbrain.checkers.compiled.timestamps import TimeLexer
 #: `HAS_WORDS`: its texts are words if `is_word` accepts them. `HAS_TIMES`: it holds times.
 IS_DATA, IS_SKIMMED, IS_GROUP, HAS_NAMES, HAS_WORDS, HAS_TIMES = 1, 2, 4, 8, 16, 32
 #: What is known of a text, as bits.
-_IS_TESTED, _IS_WORD, _WAS_DATA = 1, 2, 4
+_IS_TESTED, _IS_WORD = 1, 2
 _NAMES_MAX = 256  # the most paths in one file
-#: A record of a whole operation has three variants of events: an invocation, a completion, and one without a return.
-SPAN_ROWS = 3
 
 
 class LayoutScanner:
@@ -39,16 +44,15 @@ class LayoutScanner:
         lexer: the lexer for the file's format.
         is_array: whether the records are the elements of a JSON array.
         traits_of: returns the traits of a new path, given the enclosing path (or -1) and the name.
-        is_word: tells whether a text in a field with `HAS_WORDS` is a word; it is called once for each text.
+        is_word: tells whether a text in a field with `HAS_WORDS` is a word; it is called once for each text
+            that has no digit.
 
     Attributes:
         is_closed: whether the last record was followed by the end of the array.
-        has_word_as_data: whether a text was a word in one field and data in another.
     """
 
     layouts: Layouts
     is_closed: bool
-    has_word_as_data: bool
     _lexer: Lexer
     _times: TimeLexer
     _is_array: bool
@@ -56,7 +60,7 @@ class LayoutScanner:
     _is_word: Any
     _paths: Numbering  # pairs of the enclosing path and a name
     _traits: Vector  # by path
-    _text_flags: Vector  # by text: `_IS_TESTED`, `_IS_WORD` and `_WAS_DATA`
+    _text_flags: Vector  # by text: `_IS_TESTED` and `_IS_WORD`
     _spellings: TextTable  # the raw bytes from a field's name up to its value, such as `"op": `
     _spelling: Vector  # for each path, its number in `_spellings`, as it was first read
     _successor: Vector  # for each path, the path that followed it last time, which predicts the next field
@@ -65,7 +69,7 @@ class LayoutScanner:
 
     def __init__(self, lexer: Lexer, is_array: bool, traits_of: Any, is_word: Any) -> None:
         self._lexer, self._is_array, self._traits_of, self._is_word = lexer, is_array, traits_of, is_word
-        self.is_closed = self.has_word_as_data = False
+        self.is_closed = False
         self.layouts, self._paths, self._spellings = Layouts(lexer.table), Numbering(), TextTable(())
         self._traits, self._text_flags, self._spelling, self._successor = (
             Vector(),
@@ -173,48 +177,26 @@ class LayoutScanner:
         if code == OPAQUE:
             return False
         token = self._lexer.table.identity(code) if traits & IS_DATA == 0 else self.layouts.type_token(code)
-        if token == ANY_TEXT and (traits & HAS_NAMES != 0 or self._is_word_here(code >> 2, traits)):
+        if token == ANY_TEXT and (
+            traits & HAS_NAMES != 0 or (traits & HAS_WORDS != 0 and self._is_known(code >> 2))
+        ):
             token = code
         self.layouts.add_field(path, token, code)
         return True
 
-    def _is_word_here(self, text: int, traits: int) -> bool:
-        """Record that the text occurs in a field with these traits, and return whether it is a known word."""
+    def _is_known(self, text: int) -> bool:
+        """Return whether a text is a word."""
         if text >= len(self._text_flags.items):
             self._text_flags.reserve(text + 1)
-        flags = self._text_flags.items[text]
-        if traits & HAS_WORDS == 0:
-            flags |= _WAS_DATA
-        elif flags & _IS_TESTED == 0:
-            flags |= _IS_TESTED | (_IS_WORD if self._is_word(self._lexer.table.texts.text(text)) else 0)
-        self._text_flags.items[text] = flags
-        if flags & _IS_WORD != 0 and flags & _WAS_DATA != 0:
-            self.has_word_as_data = True
-        return flags & _IS_WORD != 0
-
-
-def span_rows(events: Ints, layout: Ints, ret: Ints) -> Column:
-    """Replace each event of a `checkers.compiled.span_order.Schedule` with its record, and return the events' rows.
-
-    An event is given as twice its record's number, plus 1 for a completion. Its *row* is `SPAN_ROWS` times the
-    record's layout, plus 0 for an invocation, 1 for a completion, or 2 for a completion without a return time.
-    """
-    rows: Ints = full(len(events), 0)
-    for n in range(len(events)):
-        record = events[n] >> 1
-        rows[n] = SPAN_ROWS * layout[record] + (
-            0 if events[n] & 1 == 0 else 2 if ret[record] == NO_RETURN else 1
-        )
-        events[n] = record
-    return column_of(rows)
-
-
-def number_in_place(codes: Ints) -> Column:
-    """Replace each code with its index among the distinct ones, and return those."""
-    distinct: Numbering = Numbering()
-    for n in range(len(codes)):
-        codes[n] = distinct.number(0, codes[n])
-    return distinct.second.column()
+        if self._text_flags.items[text] == 0:
+            self._text_flags.items[text] = _IS_TESTED
+            texts: TextTable = self._lexer.table.texts
+            for at in range(texts.starts.items[text], texts.starts.items[text + 1]):
+                if DIGIT_ZERO <= texts.data[at] <= DIGIT_NINE:
+                    return False
+            if self._is_word(texts.decode(text)):
+                self._text_flags.items[text] = _IS_TESTED | _IS_WORD
+        return self._text_flags.items[text] & _IS_WORD != 0
 
 
 use_compiled(globals())

@@ -29,20 +29,16 @@ from splitbrain.checkers.compiled.events import (
     INTEGER,
     LIST,
     NIL,
-    NODE_SHIFT,
     OPAQUE,
     TEXT,
     EventTable,
 )
-from splitbrain.checkers.compiled.pairing import Pairs
 
 #: The tokens for types. None of them is the identity of a value.
 ANY_MAP, ANY_INTEGER, ANY_TEXT, ANY_LIST, ANY_PAIR, ANY_FRACTION = -5, -9, -13, -17, -21, -25
 #: The tokens of a map that holds further fields, and of a value that was not kept.
 GROUP, SKIMMED = -29, -33
 PATHS_MAX = 1 << 24
-#: The fields of an operation in `OperationLayouts` have numbers below this.
-_SLOTS_MAX = 1 << 12
 
 
 class Layouts:
@@ -181,110 +177,6 @@ class Layouts:
         return code
 
 
-class OperationLayouts:
-    """Makes a record of each operation, from its two events and their extra fields.
-
-    The last element of a list, and the first of a pair, are fields too. Operations of one layout agree in their labels
-    apart from the node, and in which of their fields are equal.
-
-    Attributes:
-        operation: the operation of each event; 0 for a *note*, an event that belongs to no client.
-        row: for each event, twice its layout plus 1 for an invocation or 2 for a completion; 0 for a note.
-    """
-
-    layouts: Layouts
-    operation: Column
-    row: Column
-    _table: EventTable
-    _extras: Ints  # the code of extra field n of an event is at ``n * event count + place``
-    _is_literal: Ints  # by extra field
-    _literal_texts: Numbering  # the codes of the texts that are literal in any field
-
-    def __init__(self, table: EventTable, extras: Ints, is_literal: Ints, words: Ints) -> None:
-        """Take the concatenated columns of the extra fields, whether each field is literal, and the literal texts.
-
-        A literal value is part of the layout, rather than data.
-        """
-        self.layouts, self._table, self._literal_texts = Layouts(table), table, Numbering()
-        self._extras, self._is_literal = extras, is_literal
-        self.operation, self.row = full(table.label.size, 0), full(table.label.size, 0)
-        for n in range(len(words)):
-            self._literal_texts.number(0, words[n])
-
-    def fill(self, pairs: Pairs) -> None:
-        """Add all operations."""
-        operation: Ints = self.operation
-        row: Ints = self.row
-        for n in range(pairs.invocation.size):
-            invocation, completion = pairs.invocation.items[n], pairs.completion.items[n]
-            self._add_event(invocation)
-            if completion >= 0:
-                self._add_event(completion)
-            self.layouts.end_record()
-            operation[invocation], row[invocation] = n, 2 * self.layouts.layout.items[n] + 1
-            if completion >= 0:
-                operation[completion], row[completion] = n, row[invocation] + 1
-
-    def _add_event(self, place: int) -> None:
-        """Add the fields of the event at this position of the table.
-
-        Each field has a *slot* number. The label has slot 0. The key, the value and each extra field have three
-        slots each, from 1, 4 and 7 on: for the whole value, its last element, and the first element of a pair.
-        """
-        self.layouts.add_field(0, self._table.label.items[place] & ((1 << NODE_SHIFT) - 1), NIL)
-        self._add_value(1, self._table.key.items[place], False)
-        self._add_value(4, self._table.value.items[place], False)
-        for n in range(len(self._is_literal)):
-            self._add_value(
-                7 + 3 * n, self._extras[n * self._table.label.size + place], self._is_literal[n] == 1
-            )
-
-    def _add_value(self, slot: int, code: int, is_literal: bool) -> None:
-        if code == NIL:
-            return
-        self._add_slot(slot, code, is_literal)
-        length = self._table.length(code)
-        if length > 0:
-            self._add_slot(slot + 1, self._table.element(code, length - 1), False)
-        if length == 2:
-            self._add_slot(slot + 2, self._table.element(code, 0), False)
-
-    def _add_slot(self, slot: int, code: int, is_literal: bool) -> None:
-        """Add a field whose path encodes both its slot and the first earlier field with an equal value."""
-        if code == NIL:
-            return
-        values: Vector = self.layouts.values
-        first_equal = start = self.layouts.starts.items[self.layouts.layout.size]
-        while first_equal < values.size and values.items[first_equal] != code:
-            if code & 3 == LIST and self._table.is_same(values.items[first_equal], code):
-                break
-            first_equal += 1
-        is_literal = is_literal or (code & 3 == TEXT and self._literal_texts.find(0, code) >= 0)
-        token = self._table.identity(code) if is_literal else self.layouts.type_token(code)
-        self.layouts.add_field(_SLOTS_MAX * (first_equal - start) + slot, token, code)
-
-
-def first_occurrences(table: EventTable, codes: Ints, count_max: int) -> Column:
-    """Return the index at which each distinct value occurs first, for at most `count_max` values."""
-    distinct: Numbering = Numbering()
-    indexes: Vector = Vector()
-    for n in range(len(codes)):
-        if indexes.size == count_max:
-            break
-        if distinct.number(0, table.identity(codes[n])) == indexes.size:
-            indexes.append(n)
-    return indexes.column()
-
-
-def distinct_texts(codes: Ints) -> Column:
-    """Return the codes of the distinct texts among some codes."""
-    distinct: Numbering = Numbering()
-    for n in range(len(codes)):
-        if codes[n] & 3 == TEXT:
-            distinct.number(0, codes[n])
-    return distinct.second.column()
-
-
 def decode_integers(codes: Ints) -> bool:
     """Turn codes into their integers in place, and null into 0; False if one is neither."""
     for n in range(len(codes)):
@@ -292,14 +184,6 @@ def decode_integers(codes: Ints) -> bool:
             return False
         codes[n] >>= 2
     return True
-
-
-def with_bits_flipped(values: Ints, rows: Ints, masks: Ints) -> Column:
-    """Return each value with the bits of its row's mask flipped."""
-    out: Ints = full(len(values), 0)
-    for n in range(len(out)):
-        out[n] = values[n] ^ masks[rows[n]]
-    return column_of(out)
 
 
 use_compiled(globals())

@@ -28,19 +28,23 @@ from splitbrain.checkers.compiled.lexer import (
 
 #: The last printable ASCII byte, and the longest cell whose bytes can be packed into one integer.
 _ASCII_MAX, _PACKED_BYTES_MAX = 126, 7
+#: The kinds of columns. In one whose cells are `COMPARED`, a decimal that ends in 0 goes to ``json_of``, since another
+#: text may be the same number. In one that is `BLANKED`, each cell that is not empty becomes 1.
+COPIED, COMPARED, BLANKED = 0, 1, 2
 
 
 class RowTranslator:
     """A translator of successive buffers of one CSV file.
 
     Args:
-        column_count: the number of named columns.
+        kinds: for each named column, `COPIED`, `COMPARED` or `BLANKED`.
         separator: the byte between cells.
         words: the short cells that have a special meaning, and so are not plain text.
         json_of: a function that translates those, and any other cell that is neither plain text nor plain JSON.
+            It also gets the kind of the column.
     """
 
-    _column_count: int
+    _kinds: Bytes
     _separator: int
     _special_cells: Numbering  # the special cells, each packed into an integer
     _json_of: Any
@@ -53,8 +57,8 @@ class RowTranslator:
     _cell: Buffer  # the current cell, without its quotes
     _cell_length: int  # the length of the current cell
 
-    def __init__(self, column_count: int, separator: int, words: Any, json_of: Any) -> None:
-        self._column_count, self._separator, self._json_of = column_count, separator, json_of
+    def __init__(self, kinds: Bytes, separator: int, words: Any, json_of: Any) -> None:
+        self._kinds, self._separator, self._json_of = kinds, separator, json_of
         self._special_cells, self._null, self._is_numeric = Numbering(), b"null", bytearray(256)
         for n in range(len(words)):
             self._special_cells.number(0, int.from_bytes(words[n], "big"))
@@ -94,9 +98,9 @@ class RowTranslator:
                 end -= 1
             has_content = has_content or first < end
             # Cells beyond the last named column are dropped.
-            if column < self._column_count:
+            if column < len(self._kinds):
                 self._put(COMMA if column > 0 else OPEN_MAP)
-                self._put_cell(first, end)
+                self._put_cell(first, end, self._kinds[column])
             column += 1
         self._put(CLOSE_MAP)
         self._put(NEWLINE)
@@ -146,26 +150,28 @@ class RowTranslator:
         self._buffer = self._buffer + bytes(len(self._out) + 1)
         self._out = self._buffer
 
-    def _put_cell(self, first: int, end: int) -> None:
+    def _put_cell(self, first: int, end: int, kind: int) -> None:
         """Write ``_cell[first:end]`` as a JSON value."""
         if first == end:
             for n in range(len(self._null)):
                 self._put(self._null[n])
-        elif self._is_decimal(first, end) or self._is_one_list(first, end):
+        elif kind == BLANKED:
+            self._put(DIGIT_ZERO + 1)
+        elif self._is_decimal(first, end, kind) or self._is_one_list(first, end):
             self._copy(first, end)
         elif self._is_plain_text(first, end):
             self._put(QUOTE)
             self._copy(first, end)
             self._put(QUOTE)
         else:
-            self._put_by_callback(first, end)
+            self._put_by_callback(first, end, kind)
 
-    def _put_by_callback(self, first: int, end: int) -> None:
-        text: Bytes = self._json_of(bytes(self._cell_buffer[first:end]))
+    def _put_by_callback(self, first: int, end: int, kind: int) -> None:
+        text: Bytes = self._json_of(bytes(self._cell_buffer[first:end]), kind)
         for n in range(len(text)):
             self._put(text[n])
 
-    def _is_decimal(self, first: int, end: int) -> bool:
+    def _is_decimal(self, first: int, end: int, kind: int) -> bool:
         """Whether the cell is a JSON number without an exponent."""
         first += 1 if self._cell[first] == MINUS else 0
         point = end
@@ -174,6 +180,8 @@ class RowTranslator:
                 point = n
             elif not DIGIT_ZERO <= self._cell[n] <= DIGIT_NINE:
                 return False
+        if kind == COMPARED and point < end - 2 and self._cell[end - 1] == DIGIT_ZERO:
+            return False
         return first < end and (self._cell[first] != DIGIT_ZERO or point == first + 1)
 
     def _is_one_list(self, first: int, end: int) -> bool:

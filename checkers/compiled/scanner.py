@@ -1,4 +1,4 @@
-"""Scans JSON lines and EDN maps directly into an `EventTable`, without creating Python objects.
+"""Scans JSON lines, EDN maps and Jepsen's logs directly into an `EventTable`, without creating Python objects.
 
 It reads only client events whose values `checkers.compiled.lexer` supports. It stops before any other record, which
 `checkers.interpret.scanning` then passes to the general reader, and before a record that the buffer cuts off. To *skim*
@@ -9,6 +9,8 @@ none). A *label* packs an event's type, its flags and three *words*: the numbers
 """
 
 from __future__ import annotations
+
+from typing import Any
 
 from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Bytes, Vector
@@ -32,14 +34,17 @@ from splitbrain.checkers.compiled.events import (
     EventTable,
 )
 from splitbrain.checkers.compiled.lexer import (
+    CARRIAGE_RETURN,
     CLOSE_MAP,
     COLON,
     COMMA,
+    MINUS,
     NEWLINE,
     NO_INTEGER,
     OPEN_MAP,
     QUOTE,
     SPACE,
+    TAB,
     Lexer,
 )
 
@@ -62,21 +67,24 @@ _PATHS_MAX, _NESTED_MAX = 60, 8
 class Scanner:
     """Appends the events of successive buffers to a table.
 
+    Args:
+        lexer: the lexer for the file's format.
+        may_skim: takes the number of a new one of `paths`, and tells whether its values cannot matter.
+
     Attributes:
         indexed: the number of events with an index. An event without one gets its position.
         timed: the number of events with a time.
-        extras: for each unknown field of an EDN map, the event's position and the codes of the name and the value.
-        skims: whether unknown fields are skimmed instead.
         paths: for each distinct skimmed field, the number of the enclosing field or -1, and the code of its name.
         filled: a bit for each of `paths` that had a value other than null or a map.
     """
 
     indexed: int
     timed: int
-    extras: Vector
-    skims: bool
     paths: Vector
     filled: int
+    _may_skim: Any
+    _logger: Bytes
+    _skimmable: int  # a bit for each of `paths` that `_may_skim` has accepted
     _seen_paths: int  # a bit for each of `paths` that the current record has
     _filled_paths: int  # the current record's contribution to `filled`
     _table: EventTable
@@ -91,27 +99,83 @@ class Scanner:
     _value: int
     _revision: int
 
-    def __init__(self, lexer: Lexer, skims: bool) -> None:
-        self.indexed = self.timed = self.filled = 0
-        self.skims = skims
-        self.paths = Vector()
-        self.extras = Vector()
+    def __init__(self, lexer: Lexer, may_skim: Any) -> None:
+        self.indexed = self.timed = self.filled = self._skimmable = 0
+        self.paths, self._may_skim, self._logger = Vector(), may_skim, b"jepsen.util"
         self._lexer, self._table, self._is_edn = lexer, lexer.table, lexer.is_edn
 
     def scan(self, data: Bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
         self._lexer.start(data, start)
         while True:
-            start, cell_count, extra_count = (
-                self._lexer.next_record(),
-                self._table.cells.size,
-                self.extras.size,
-            )
+            start, cell_count = self._lexer.next_record(), self._table.cells.size
             if not self._read_record():
                 # Undo what the incomplete record added.
                 self._table.release_cells(cell_count)
-                self.extras.size = extra_count
                 return start
+
+    def scan_log(self, data: Bytes, start: int) -> int:
+        """Like `scan`, for the lines of a Jepsen log that have an event without an error."""
+        while True:
+            self._lexer.start(data, start)
+            cell_count = self._table.cells.size
+            if not self._read_log_line(data):
+                self._table.release_cells(cell_count)
+                return start
+            start = self._lexer.at + 1
+
+    def _read_log_line(self, data: Bytes) -> bool:
+        """Read ``PROCESS :type :f value``, perhaps after the logger's name, and stop at the newline."""
+        start = self._lexer.at
+        process = self._lexer.integer()
+        if process < 0 or not self._pass_blanks(data) or data[self._lexer.at] != COLON:
+            if not self._pass_logger(data, start):
+                return False
+            process = self._lexer.integer()
+            if process < 0 or not self._pass_blanks(data):
+                return False
+        self._label = 0
+        if self._read_label_field(_TYPE) == 0 or not self._pass_blanks(data) or data[self._lexer.at] != COLON:
+            return False
+        if self._read_label_field(_F) == 0 or not self._pass_blanks(data):
+            return False
+        start = self._lexer.at
+        value = self._lexer.code(0)
+        if value == OPAQUE:
+            return False
+        for at in range(start, self._lexer.at):
+            if data[at] == NEWLINE:
+                return False
+        self._pass_blanks(data)
+        self._lexer.at += 1 if data[self._lexer.at] == CARRIAGE_RETURN else 0
+        if data[self._lexer.at] != NEWLINE:
+            return False
+        self._table.add(self._table.label.size, 0, process, self._label, NIL, value)
+        return True
+
+    def _pass_blanks(self, data: Bytes) -> bool:
+        """Skip spaces and tabs, and return whether there were any."""
+        start = self._lexer.at
+        while data[self._lexer.at] in (SPACE, TAB):
+            self._lexer.at += 1
+        return self._lexer.at > start
+
+    def _pass_logger(self, data: Bytes, at: int) -> bool:
+        """Move past the logger's name, if that follows a blank in this line before any colon that follows one."""
+        while data[at] not in (0, NEWLINE) and not (data[at] in (SPACE, TAB) and data[at + 1] == COLON):
+            length = 0
+            while length < len(self._logger) and data[at + 1 + length] == self._logger[length]:
+                length += 1
+            if length == len(self._logger):
+                if data[at] not in (SPACE, TAB):
+                    return False
+                at += 1 + length
+                if data[at] == COLON or (data[at] == SPACE and data[at + 1] == MINUS):
+                    at += 1 if data[at] == COLON else 2
+                self._lexer.at = at
+                return self._pass_blanks(data)
+            at += 1
+        return False
 
     def _read_record(self) -> bool:
         """Read one record and append its event; return False if it is unsupported or cut off."""
@@ -171,15 +235,7 @@ class Scanner:
             return 0 if self._key == OPAQUE else _HAS_KEY
         if name in (_TYPE, _F, _ERROR, _NODE, _REVISION, _FINAL):
             return self._read_label_field(name)
-        if self.skims:
-            return _HAS_EXTRA if self._skim(-1, start, end) else 0
-        value = self._lexer.code(0) if self._is_edn else OPAQUE
-        if value == OPAQUE:
-            return 0
-        self.extras.append(self._table.label.size)
-        self.extras.append(4 * self._table.texts.number(self._lexer.data, start, end) + TEXT)
-        self.extras.append(value)
-        return _HAS_EXTRA
+        return _HAS_EXTRA if self._skim(-1, start, end) else 0
 
     def _skim(self, parent: int, start: int, end: int) -> bool:
         """Skip the value of the field whose name lies between these offsets, and record its path."""
@@ -197,6 +253,9 @@ class Scanner:
         if 2 * path == self.paths.size:
             self.paths.append(parent)
             self.paths.append(name)
+            self._skimmable |= bit if self._may_skim(path) else 0
+        if self._skimmable & bit == 0:
+            return False
         self._seen_paths |= bit
         byte = self._lexer.data[self._lexer.at]
         if byte == OPEN_MAP:

@@ -23,6 +23,7 @@ from splitbrain.checkers.compiled.arrays import (
     Column,
     Ints,
     Vector,
+    column_of,
     full,
     group_order,
     group_starts,
@@ -35,6 +36,8 @@ from splitbrain.checkers.compiled.arrays import (
 NO_RETURN = (1 << 63) - 1
 #: The kinds of clients. Only a numbered one can keep its name as its process number.
 NUMBERED_CLIENT, NAMED_CLIENT, NAMELESS_CLIENT = 0, 1, 2
+#: A record of a whole operation has three variants of events: an invocation, a completion, and one without a return.
+SPAN_ROWS = 3
 
 
 class Schedule:
@@ -202,6 +205,22 @@ class Schedule:
 def _sort_by_client(places: Column, client: Column, starts: Column) -> Column:
     """Sort operations stably by their clients."""
     return take(places, group_order(take(client, places), starts))
+
+
+def span_rows(events: Ints, layout: Ints, ret: Ints) -> Column:
+    """Replace each event of a `Schedule` with its record, and return the events' rows.
+
+    An event is given as twice its record's number, plus 1 for a completion. Its *row* is `SPAN_ROWS` times the
+    record's layout, plus 0 for an invocation, 1 for a completion, or 2 for a completion without a return time.
+    """
+    rows: Ints = full(len(events), 0)
+    for n in range(len(events)):
+        record = events[n] >> 1
+        rows[n] = SPAN_ROWS * layout[record] + (
+            0 if events[n] & 1 == 0 else 2 if ret[record] == NO_RETURN else 1
+        )
+        events[n] = record
+    return column_of(rows)
 
 
 use_compiled(globals())

@@ -1,4 +1,4 @@
-"""Parses RFC 3339 dates and decimal times into integers: the fast counterpart of `interpret.order.times.moments`.
+"""Parses RFC 3339 dates and decimal times into integers: the fast counterpart of `interpret.times.moments`.
 
 A time's *token* says how it was written: as a decimal number, a date with a time zone, or a date without one. A *code*
 is the integer that stands for a value in `checkers.compiled.events`; that of the integer n is ``4 * n + INTEGER``.
@@ -144,22 +144,22 @@ def scale_times(codes: Ints, layout: Ints, factors: Ints, origin: int) -> bool:
     return True
 
 
-def settle_returns(call: Ints, ret: Ints, is_duration: bool) -> bool:
-    """Normalize the return times in place; return False if a call is missing or a return precedes its call.
+def settle_returns(call: Ints, ret: Ints, is_duration: bool) -> int:
+    """Normalize the return times in place. Return the first record that lacks its call or returns before it, or -1.
 
     With `is_duration`, `ret` holds durations, which are added to the calls. A negative duration, or a return time
     that is before the call and at most 0, means that the operation never returned, and becomes `NO_RETURN`.
     """
     for n in range(len(call)):
         if call[n] == NO_RETURN:
-            return False
+            return n
         if is_duration:
             ret[n] = NO_RETURN if ret[n] == NO_RETURN or ret[n] < 0 else call[n] + ret[n]
         elif ret[n] < call[n]:
             if ret[n] > 0:
-                return False
+                return n
             ret[n] = NO_RETURN
-    return True
+    return -1
 
 
 use_compiled(globals())

@@ -40,12 +40,12 @@ _LOG_LINE = lazy_pattern(
     r"(?:^|(\bjepsen\.util(?: -|:)?[ \t]+))(\d+|:[\w-]+)[ \t]+(:\w+)[ \t]+(:\S+)(?:[ \t]+([^\n]*))?",
     re.MULTILINE,
 )
+_FILLED_LINE = lazy_pattern(r"\S[^\n]*\n?")
 _LIKE_AN_OPERATION = lazy_pattern(r"\t:(?:invoke|ok)\t:")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
 _VECTOR_EVENT = lazy_pattern(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
 #: The fields of an event, in the order in which a log line or a vector has them.
 COLUMNS = ("process", "type", "f", "value", "error")
-#: The unquoted tokens of a value, which truncation could shorten without a syntax error.
 
 
 def is_old_edn(text: str) -> bool:
@@ -121,6 +121,7 @@ class Log(NamedTuple):
         rows: the `COLUMNS` of each event.
         skipped: the number of other lines.
         suspect: the line number of the first skipped line that looks like an event, or None.
+        open_cell: as in `Parsed`.
     """
 
     rows: list[tuple[str, str, str, Any, str | None]]
@@ -128,6 +129,7 @@ class Log(NamedTuple):
     truncation: str
     skipped: int
     suspect: int | None
+    open_cell: tuple[str, str] | None
 
 
 def parse_log(data: bytes, source: str) -> Log:
@@ -154,10 +156,25 @@ def parse_log(data: bytes, source: str) -> Log:
             f"{source}: no line has the form of a Jepsen log operation (PROCESS :type :f value); give "
             "a Jepsen log, or choose another --format"
         )
-    # Blank lines do not count as skipped.
-    skipped = max(0, complete_text.count("\n") - complete_text.count("\n\n") - len(rows))
+    skipped = sum(1 for _ in _FILLED_LINE.finditer(complete_text)) - len(rows)
     truncation = "" if complete_text is text else _truncation_note(source, len(rows))
-    return Log(rows, where, truncation, skipped, _suspect_line(complete_text) if skipped else None)
+    suspect = _suspect_line(complete_text) if skipped else None
+    # A number or a keyword can be cut without a syntax error.
+    is_open = not truncation and rows[-1][4] is None and rest[-1:].isalnum() and text.endswith(rest)
+    return Log(rows, where, truncation, skipped, suspect, ("value", rest) if is_open else None)
+
+
+def log_row(line: str) -> tuple[str, str, str, Any, str | None] | None:
+    """Return the `COLUMNS` of one line of a log; None if it has no event.
+
+    Raises:
+        ValueError: it looks like one, but is none.
+    """
+    if next(_log_lines(line), None) is not None:
+        return parse_log(line.encode(), "").rows[0]
+    if _suspect_line(line) is not None:
+        raise ValueError(line)
+    return None
 
 
 def _suspect_line(text: str) -> int | None:

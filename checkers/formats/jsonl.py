@@ -14,14 +14,13 @@ import itertools
 import json
 import re
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 import msgspec
 
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
-from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
+from splitbrain.checkers.formats.positions import json_offsets, line_of_record
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import HistoryError, NoHistoryError, OpType
 from splitbrain.checkers.history.values import freeze, number, show
@@ -63,17 +62,6 @@ def line_in_json(data: bytes, place: int) -> str:
     return line_of_record(text, json_offsets(text, ("", "[")), place)
 
 
-def line_numbers(body: bytes, first_line: int, count: int) -> Where:
-    """Return a function from the number of a record (from 0) to its position, such as ``line 7``.
-
-    `count` is the number of records. The function holds on to the text only if that has blank lines.
-    """
-    # Without blank lines, the number follows from the place alone.
-    if body.count(b"\n") + (not body.endswith(b"\n")) == count:
-        return lambda place: f"line {first_line + place}"
-    return partial(_nonblank_line, body, first_line)
-
-
 def _nonblank_line(body: bytes, first_line: int, place: int) -> str:
     filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if raw.strip())
     return f"line {next(itertools.islice(filled, place, None))}"
@@ -91,13 +79,6 @@ def parse_lines(data: bytes, source: str) -> Parsed:
     rows = {line: raw for line, raw in enumerate(body.split(b"\n"), first_line) if raw.strip()}
     numbers = list(rows)
 
-    def syntax_error(place: int) -> HistoryError | None:
-        try:
-            line_decoder.decode(rows[numbers[place]])
-        except UNREADABLE as error:
-            return bad_line(source, numbers[place], rows[numbers[place]], error)
-        return None
-
     return Parsed(
         [object_on(raw, line, source) for line, raw in rows.items()],
         "jsonl",
@@ -105,7 +86,6 @@ def parse_lines(data: bytes, source: str) -> Parsed:
         lambda place: f"line {numbers[0]}, operation {place}",
         header,
         truncation,
-        syntax_error,
     )
 
 
@@ -258,14 +238,17 @@ def drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, str
     """Remove the last line if it is truncated. Return the remaining text, and a note or ""."""
     start = body.rfind(b"\n") + 1
     if start < len(body) and is_cut(body[start:]):
-        number = first_line + body.count(b"\n")
-        nesting.check_json_lines(body[start:], source, number)
-        note = (
-            f"{source}: line {number} is truncated, so only the "
-            f"{counted(number - first_line, 'complete line')} before it could be checked"
-        )
-        return body[:start], note
+        return body[:start], truncation_note(body[start:], first_line, body.count(b"\n"), source)
     return body, ""
+
+
+def truncation_note(cut_line: bytes, first_line: int, count: int, source: str) -> str:
+    """Return the note on a line that is cut, and that follows `count` others from the line `first_line` on."""
+    nesting.check_json_lines(cut_line, source, first_line + count)
+    return (
+        f"{source}: line {first_line + count} is truncated, so only the {counted(count, 'complete line')} before it "
+        "could be checked"
+    )
 
 
 def bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryError:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.history import CheckerCall, HistoryError
+from splitbrain.checkers.history import CheckerCall
 
 
 class Header(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -43,7 +43,8 @@ class Parsed(NamedTuple):
         where: names a record in messages.
         where_inside: the same for the elements of a file that is one map around a list.
         truncation: a note if the end of the file is missing, else "".
-        syntax_error: for a record that is no event, an error that quotes its text, if the parser has one.
+        open_cell: the name and the text of the last value, if no newline follows it, so that it may be cut.
+        questions: those that the values raise, each with the options that answer it.
     """
 
     records: Sequence[Mapping[Any, Any]]
@@ -52,4 +53,5 @@ class Parsed(NamedTuple):
     where_inside: Where = "operation {}".format
     header: Header = NO_HEADER
     truncation: str = ""
-    syntax_error: Callable[[int], HistoryError | None] = lambda _place: None
+    open_cell: tuple[str, str] | None = None
+    questions: Sequence[str] = ()

@@ -5,13 +5,15 @@ from __future__ import annotations
 import csv
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
 from functools import lru_cache
 from typing import IO, Any
 
 import msgspec
 
-from splitbrain.checkers.compiled.rows import RowTranslator
+from splitbrain.checkers.compiled.rows import COMPARED, RowTranslator
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
 from splitbrain.checkers.history import HistoryError
@@ -26,6 +28,11 @@ _CELL_BYTES_MAX = 1 << 30
 _GROUPED = r"-?[1-9]\d{0,2}(?:\.\d{3})+"
 _DECIMAL_COMMA = rf"(?:-?\d+|{_GROUPED}),\d+"
 _DECIMAL_POINT = r"-?\d+\.\d+"
+#: A cell with a longer exponent, such as the hexadecimal ID 12e45678, is text.
+_NUMBER = re.compile(r"-?[0-9]{1,4000}(?:\.[0-9]{1,4000})?(?:[eE][+-]?[0-9]{1,2})?")
+_LONG_EXPONENT = re.compile(r"-?[0-9]+(?:\.[0-9]+)?[eE][0-9]{3,}")
+#: A large number as spreadsheets save it, with most of its digits lost.
+ROUNDED = re.compile(r"[0-9](?:[.,][0-9]{1,6})?E\+[0-9]{2}")
 
 
 def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> Iterator[tuple[int, list[str]]]:
@@ -65,12 +72,26 @@ def value_of(cell: str) -> Any:
         return None
     if text in _BOOLEANS:
         return _BOOLEANS[text]
-    if text[0] not in '-0123456789"[{tfn':  # nothing else begins JSON
+    if text[0] not in '-0123456789"[{tfn' or _LONG_EXPONENT.fullmatch(text):  # nothing else begins JSON
         return text
     try:
-        return json.loads(text, parse_float=number, parse_int=number, parse_constant=str)
+        return _decode(text)
     except ValueError:
         return text
+
+
+def number_in(text: str) -> tuple[Any, bool] | None:
+    """Return the number that a cell spells, and whether that is its usual spelling; None if it spells none.
+
+    >>> [number_in(text) for text in ("1.0", "1.10", "007", "0e12", "x")]
+    [(1, True), (1.1, False), (7, False), (0, False), None]
+    """
+    if _NUMBER.fullmatch(text) is None:
+        return None
+    value = number(text)
+    return value, text.removesuffix(".0") == (
+        format(value, "f") if isinstance(value, Decimal) else str(value)
+    )
 
 
 def remove_digit_grouping(rows: Sequence[list[str]]) -> None:
@@ -89,25 +110,39 @@ def remove_digit_grouping(rows: Sequence[list[str]]) -> None:
 class JsonRows:
     """Reads the rows of a table as `checkers.compiled.rows` translates them. It gives `NULL_WORDS` as null.
 
-    Its methods raise `ValueError` for text that only `rows_of` understands.
+    Its methods raise `ValueError` for text that only `rows_of` understands. `kinds` are as for `RowTranslator`.
+
+    Attributes:
+        odd_numbers: the cells that are compared, and spell a number in an unusual way, with their counts.
     """
 
-    def __init__(self, file: IO[bytes], names: Sequence[str], separator: str) -> None:
+    def __init__(self, file: IO[bytes], kinds: bytes, separator: str) -> None:
+        self.odd_numbers: Counter[bytes] = Counter()
+        self._cached = lru_cache(1 << 10)(self._parse)
         self._file, self._rest = file, b""
         self.has_null_words = False
         #: The signs of digit grouping that have not occurred yet; None if commas separate the cells.
         self._unseen_signs = None if separator == "," else [rb",\d", rb"\.\d{3}\b"]
         words = [word.encode() for word in (*NULL_WORDS, *_BOOLEANS, "true", "false", "null")]
-        self._translator = RowTranslator(len(names), ord(separator), words, lru_cache(1 << 10)(self._json_of))
+        self._translator = RowTranslator(kinds, ord(separator), words, self._json_of)
 
-    def _json_of(self, cell: bytes) -> bytes:
+    def _json_of(self, cell: bytes, kind: int) -> bytes:
+        text, is_odd_number = self._cached(cell)
+        if is_odd_number and kind == COMPARED:
+            self.odd_numbers[cell] += 1
+        return text
+
+    def _parse(self, cell: bytes) -> tuple[bytes, bool]:
         text = cell.decode()
-        if is_too_deep(text):
-            raise ValueError("a cell is nested too deeply")
+        if is_too_deep(text) or ROUNDED.fullmatch(text):
+            raise ValueError("a cell is nested too deeply, or is rounded")
         value = value_of(text)
         if isinstance(value, str) and value in NULL_WORDS:
             self.has_null_words, value = True, None
-        return _encode(value)
+        spelled = number_in(text.strip())
+        if spelled is None or isinstance(value, str):
+            return _encode(value), spelled is not None
+        return cell.strip(), not spelled[1]  # with all its digits, 1e50 would be too long for the lexer
 
     def read(self, size: int) -> bytes:
         """Return the next lines, or nothing at the end."""
@@ -128,4 +163,5 @@ class JsonRows:
                 return lines
 
 
+_decode = json.JSONDecoder(parse_float=number, parse_int=number, parse_constant=str).decode
 _encode = msgspec.json.Encoder(decimal_format="number").encode

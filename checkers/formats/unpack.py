@@ -356,14 +356,12 @@ def decode(data: bytes, source: str) -> Text:
     """Return a text without its byte-order mark. The parsers find other bytes that are not UTF-8, with their line.
 
     Raises:
-        HistoryError: it is a text that a parser might misread: UTF-16, UTF-32, or one without newlines.
+        HistoryError: it is a text that a parser might misread: UTF-16 or UTF-32.
     """
     if b"\0" in data[:4]:
         raise not_utf8(data[:_HEAD_BYTES], 1, source)
     if b"\r" in data[:_HEAD_BYTES].rstrip() and b"\n" not in data:
-        raise HistoryError(
-            f"{source}: the lines end in carriage returns: save the file as UTF-8 with newlines"
-        )
+        data = data.replace(b"\r", b"\n")  # as Excel for the Mac ends its lines
     return Text(data.removeprefix(codecs.BOM_UTF8))
 
 

@@ -56,6 +56,10 @@ NAMED_ASSUMPTIONS = {
         "no-sentinels", "a result such as -1 is a value, and does not stand for none"
     ),
     "zeros": NamedAssumption("zero-is-absent", "0 and the empty string equal a missing value"),
+    "equal_numbers": NamedAssumption(
+        "equal-numbers", "cells that are the same number are equal, as 1.1 and 1.10"
+    ),
+    "distinct_texts": NamedAssumption("distinct-texts", "cells with different texts differ, as 1.1 and 1.10"),
     "pairs": NamedAssumption(
         "pairs-are-values", "a value such as [k 3] is one value, and not a key with its value"
     ),
@@ -170,11 +174,6 @@ class Doubt(Assumption, frozen=True):
 def on_annotation(name: str) -> Assumption:
     """Return the assumption that a field such as a latency does not matter, which cannot change a verdict."""
     return Assumption(f'the field "{name}"', field=name)
-
-
-def by_fields(mappings: Iterable[str]) -> tuple[Alternative, ...]:
-    """Return an alternative for each value of ``--field``."""
-    return tuple(Alternative((mapping,)) for mapping in mappings)
 
 
 def option_of(target: Any) -> str:

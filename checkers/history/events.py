@@ -18,7 +18,7 @@ from itertools import repeat
 from typing import Any, overload
 
 from splitbrain.checkers.compiled import IS_COMPILED
-from splitbrain.checkers.compiled.arrays import first_of_each, is_rising
+from splitbrain.checkers.compiled.arrays import is_rising
 from splitbrain.checkers.compiled.events import FAIL, EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, Operation, collector_paused, is_mismatch
@@ -38,20 +38,16 @@ class Events(Sequence[Op]):
         pairs: the cache of `pairs_of`, by whether events with equal times are concurrent.
     """
 
-    def __init__(self, table: EventTable, encoded: dict[int, Op]) -> None:
+    def __init__(self, table: EventTable, encoded: dict[int, Op], decoded: list[Op] | None = None) -> None:
         self.table = table
         self.encoded = encoded
-        self._decoded: list[Op] | None = None
+        self._decoded = decoded
         self.pairs: dict[bool, Pairs | None] = {}
 
     @cached_property
     def samples(self) -> list[Op]:
         """See `History.samples`."""
         return [self[place] for place in self.table.sample_places()]
-
-    def one_of_each_label(self) -> list[Op]:
-        """Return an event for each *label*: a combination of type, operation name, error and node."""
-        return [*map(self._decode, first_of_each(self.table.label.column())), *self.encoded.values()]
 
     @property
     def has_all_fields(self) -> bool:
@@ -104,6 +100,22 @@ class Events(Sequence[Op]):
 
     def __repr__(self) -> str:
         return repr(list(self))
+
+
+def in_columns(lines: Sequence[Op]) -> Sequence[Op]:
+    """Return the same events with columns beside them, if that speeds up a check. No event changes."""
+    if not IS_COMPILED or isinstance(lines, Events) or len(lines) < PART_FROM:
+        return lines
+    table, encoded = EventTable(), {}
+    table.expect(len(lines))
+    for place, op in enumerate(lines):
+        if not table.encode_whole(op):
+            encoded[place] = op
+            if not table.encode(op):
+                return lines
+    if 4 * len(encoded) > len(lines) or (not is_rising(table.index.column(), 1) and _repeats_an_index(lines)):
+        return lines
+    return Events(table, encoded, list(lines))
 
 
 def table_of(history: History) -> EventTable | None:

@@ -1,14 +1,13 @@
-"""The interface through which a check reaches the input of a history. The readers implement it."""
+"""What the input of a history says beyond its events. The judge gets this, and cannot reach the input itself."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.history import History, ModelTerms, Op
-    from splitbrain.checkers.history.assumptions import Assumption
+    from splitbrain.checkers.history import History, Op
 
 #: Takes the index and the type of an event, and names its location in the file if it can.
 Locator = Callable[[int, str], str | None]
@@ -44,82 +43,51 @@ class StatementFacts(NamedTuple):
 NO_FACTS = StatementFacts()
 
 
+class StatementCells(NamedTuple):
+    """The connection of a statement, the ID of its transaction, and its count of rows, as far as the log has them."""
+
+    connection: Hashable
+    txn: Any = None
+    rows: Any = None
+
+
+class OpenCell(NamedTuple):
+    """The last value of a file that has no final newline, so that it may be cut: its event, its role and its text."""
+
+    event_index: int
+    role: str
+    text: str
+
+
 @dataclass(frozen=True, kw_only=True)
 class Origin:
-    """The input of a history. This base class stands for events in memory, which have no other interpretation.
+    """The input of a history. The defaults stand for events in memory.
 
     Attributes:
         locator: finds an event in the file, for messages.
-        has_split_keys: whether values of the form ``[key, value]`` were split.
+        is_interpreted: whether the reader has applied its conventions. It leaves the events of a run as they were
+            recorded, because a user's code gets them so.
+        shorthand: in words, the first of those conventions that has changed an event; "" if none has.
         lacks_start_times: whether the input has only completions, so that stale reads cannot be detected.
         has_whole_operations: whether a record is an operation with both of its times, indexed by its position.
-        depends_on_model: whether `read_for_model` could give other events.
-        is_provisional: whether the input was read for a user-defined model that has yet to be observed.
-        may_be_run: whether a splitbrain run may have written the input; see `recorded_events`.
-        has_statements: whether the transactions were made from a log of statements.
+        name_field: the field that names the operations, if ``--field`` could rename them; else "".
+        open_cell: see `OpenCell`.
+        statement_cells: for a log of statements, by the index of each event and whether it is an invocation.
+        statement_field: the name of its field with the IDs of transactions, or else with counts of rows; or "".
+        ungrouped: the history whose statements were grouped to make this one.
+        has_statements: whether that has made transactions.
         statement_facts: what those statements show, beyond the steps of their transactions.
-        clients: for converted statements, the client of each event, by its index. Its process is not enough to group
-            them, since that changes after an unknown outcome.
-        unread_files: an assumption for each further file of the run that was not read.
     """
 
     locator: Locator | None = None
-    has_split_keys: bool = False
+    is_interpreted: bool = False
+    shorthand: str = ""
     lacks_start_times: bool = False
     has_whole_operations: bool = False
-    depends_on_model: bool = False
-    is_provisional: bool = False
-    may_be_run: bool = False
+    name_field: str = ""
+    open_cell: OpenCell | None = None
+    statement_cells: Mapping[tuple[int, bool], StatementCells] = field(default_factory=dict)
+    statement_field: str = ""
+    ungrouped: History | None = None
     has_statements: bool = False
     statement_facts: StatementFacts = NO_FACTS
-    clients: Sequence[Hashable] = ()
-    unread_files: tuple[Assumption, ...] = ()
-
-    @property
-    def is_readable(self) -> bool:
-        """Whether `read` is available."""
-        return False
-
-    def read(self, fields: Sequence[str], order: str = "") -> History:
-        """Read the input again, with further values of ``--field`` and optionally another ``--order``."""
-        raise NotImplementedError
-
-    def read_for_model(self, terms: ModelTerms) -> History:
-        """Read the input again for a user-defined model. This needs `depends_on_model`."""
-        raise NotImplementedError
-
-    def with_conditions_as_cas(self, history: History, /) -> History:
-        """Return the history, with each conditional write of its input as a ``cas``."""
-        return history
-
-    def with_transactions(self, history: History, /) -> History:
-        """Return the history, with the statements of its input grouped into transactions."""
-        return history
-
-    def transaction_field(self) -> str:
-        """Return the field of the input that may group its statements; "" if there is none."""
-        return ""
-
-    def read_anew(self, fields: Sequence[str], order: str = "") -> History:
-        """Like `read`, but exactly as the command with those options would, which is slower."""
-        return self.read(fields, order)
-
-    def read_renamed(self, _names: Mapping[str, str], /) -> tuple[str, History] | None:
-        """Return the value of ``--field`` that renames these operations, and its history; None if none is found."""
-        return None
-
-    def recorded_events(self) -> Sequence[Op] | None:
-        """Return the events exactly as a run recorded them; None if the input is not the history of a run."""
-        return None
-
-    def doubts_on_violation(self, _history: History, /) -> Iterable[Assumption]:
-        """Search for assumptions that could explain a violation, such as that all clocks agree."""
-        return ()
-
-    def doubt_on_counterexample(self, _indexes: Collection[int], /) -> Assumption | None:
-        """Search the operations with these indexes for unread data that could explain their violation."""
-        return None
-
-    def without_input(self) -> Self:
-        """Return the part that can be pickled."""
-        return replace(self, locator=None, depends_on_model=False, may_be_run=False)

@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from functools import lru_cache
 from itertools import chain
+from math import isfinite
 from typing import Any
 
 import msgspec
@@ -190,23 +191,27 @@ def freeze(value: Any) -> Hashable:
     )
 
 
-_JSON_SCALARS = frozenset({type(None), bool, int, float, Decimal, str})
+_JSON_SCALARS = frozenset({type(None), bool, int, float, str})
 
 
 def are_json(values: Iterable[Any]) -> bool:
-    """Whether JSON preserves all these values, whose numbers must be finite.
+    """Whether JSON preserves all these values. It has no NaN, and no infinity.
 
     >>> are_json([1, [None, {"a": 1.5}]]), are_json([[{1: 2}]]), are_json([TRUE]), are_json([frozenset()])
     (True, False, False, False)
     """
     level = list(values)
-    while not (types := set(map(type, level))) <= _JSON_SCALARS:
+    while True:
+        types = set(map(type, level))
+        if float in types and not all(isfinite(value) for value in level if type(value) is float):
+            return False
+        if types <= _JSON_SCALARS:
+            return True
         maps = [value for value in level if type(value) is dict]
         if not types <= _JSON_SCALARS | {list, dict} or set(map(type, chain.from_iterable(maps))) - {str}:
             return False
         lists = (value for value in level if type(value) is list)
         level = list(chain(*map(dict.values, maps), chain.from_iterable(lists)))
-    return True
 
 
 def same(one: Any, other: Any) -> bool:

@@ -6,26 +6,24 @@ or two are 1e7 apart. The indexes of a counterexample count the returned dicts f
 
 from __future__ import annotations
 
-import dataclasses
 from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain, repeat
+from itertools import repeat
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats.positions import Position
 from splitbrain.checkers.formats.raw_records import RawRecords
 from splitbrain.checkers.history import History, HistoryError, NoHistoryError, Op, collector_paused
-from splitbrain.checkers.history.origin import Origin
-from splitbrain.checkers.history.values import are_json
-from splitbrain.checkers.interpret.fields import FieldMapping
-from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
+from splitbrain.checkers.history.events import in_columns
+from splitbrain.checkers.history.origin import Origin, StatementCells
 from splitbrain.checkers.interpret.keyed_values import PAIRS
-from splitbrain.checkers.interpret.order.times import NoTimeError, moments
-from splitbrain.checkers.interpret.scanning import in_columns
+from splitbrain.checkers.interpret.meanings import with_stated_meanings
+from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.spans import client_of, scheduled_events
 from splitbrain.checkers.interpret.statement_tags import may_have_statements
+from splitbrain.checkers.interpret.times import NoTimeError, moments
 from splitbrain.checkers.plugins.converter import (
     Converted,
     ConvertedEvent,
@@ -118,9 +116,12 @@ def converted_history(
     )
     history.ignored = mapping.ignored | {PAIRS}
     history.names_processes = names_processes
-    if may_have_statements(history.client_fs(), (), mapping):
-        history.origin = Origin(locator=locate, clients=clients)
-    history.origin = dataclasses.replace(history.origin, has_whole_operations=has_whole_operations)
+    cells = {}
+    if may_have_statements(
+        history.client_fs(), history.ignored
+    ):  # a client's process may change in a transaction
+        cells = {(op.index, op.type == "invoke"): StatementCells(clients[op.index]) for op in lines}
+    history.origin = Origin(locator=locate, has_whole_operations=has_whole_operations, statement_cells=cells)
     return history
 
 
@@ -261,5 +262,4 @@ def _events(items: _Items, calls: _Calls, *, is_timed: bool) -> Sequence[Op]:
                     first.f, first.key, first.value, None, first.node, None, final,
                 )  # fmt: skip
 
-    values = [map(attrgetter(name), items.fields) for name in ("key", "value", "result")]
-    return (in_columns(lines()) if are_json(chain(*values)) else None) or list(lines())
+    return in_columns(list(lines()))

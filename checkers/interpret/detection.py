@@ -12,7 +12,7 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.history.assumptions import CONVERT_ADVICE
 from splitbrain.checkers.interpret import table
-from splitbrain.checkers.interpret.fields import FieldMapping
+from splitbrain.checkers.interpret.options import FieldMapping
 
 FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv", "plume")
 HEAD_BYTES = 65_536

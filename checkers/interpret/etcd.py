@@ -21,9 +21,10 @@ import msgspec
 from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.etcd import schema
 from splitbrain.checkers.etcd.schema import OperationRecord, WatchRecord
-from splitbrain.checkers.history import CheckerCall, HistoryError, Op, OpType
-from splitbrain.checkers.interpret.reading import Metadata, Reading
-from splitbrain.checkers.interpret.records import field_of
+from splitbrain.checkers.formats.positions import locate
+from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op, OpType
+from splitbrain.checkers.interpret.conventions import as_read
+from splitbrain.checkers.interpret.names import field_of
 
 FORMAT = "etcd"
 WATCH_FILE = "watch.json"
@@ -108,7 +109,7 @@ def _skip_space(text: str, start: int) -> int:
 
 def read_report(
     operations: Iterable[Located], watches: Iterable[Located], source: str, ignored: Collection[str] = ()
-) -> Reading:
+) -> History:
     """Build the history of a report; `ignored` names the undeclared fields that the user lets it skip.
 
     Raises:
@@ -131,8 +132,10 @@ def read_report(
         for watch, place in watch_records
     ]
     lines, places = _ordered_events(spans)
-    metadata = Metadata(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
-    return Reading(lines, FORMAT, where=places.__getitem__, regular=True, metadata=metadata)
+    history = History(
+        lines, source=source, model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),), format=FORMAT
+    )
+    return as_read(history, partial(locate, lines, places.__getitem__), ignored)
 
 
 def _convert(located: Located, kind: type[_RecordT], *, source: str, ignored: Collection[str]) -> _RecordT:

@@ -1,244 +1,161 @@
 """Events whose returns do not repeat their calls, such as Porcupine's: ``{"Kind": true, "Id": 7, "Value": ...}``.
 
-A call and the return with its ID become one record of a whole operation (`checkers.interpret.spans`). Its times are
-those of the events, or else their places in the file.
-
-The *kind* of an event says whether it is a call or a return. A *row* is a record with normalized field names. A *place*
-is the position of an event or record in its list, counted from 0. The *mapping* holds the user's ``--field`` options.
+A call and the return with its ID become one record of a whole operation. Its times are those of the events, or else
+their places in the file. The *kind* of an event says whether it is a call or a return. A *place* is the position of a
+record in its file, counted from 0.
 """
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.parsed import Parsed
-from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.history import READS, HistoryError, is_transaction
-from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.values import show
-from splitbrain.checkers.interpret.fields import FieldMapping, word
-from splitbrain.checkers.interpret.fields.span_fields import (
-    ANSWERS,
-    CLIENTS,
-    NAMES,
-    REQUESTS,
-    RESPONSES,
-    name_field,
-)
-from splitbrain.checkers.interpret.order.times import Column, NoTimeError, columns_in, moments
-from splitbrain.checkers.interpret.records import OUTCOMES, Record, field_of
-from splitbrain.checkers.interpret.spans import is_span
+from splitbrain.checkers.compiled.arrays import Column, take
+from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.names import CLIENT_ROLES, field_of, role_of, word
+from splitbrain.checkers.interpret.options import FieldMapping, Source
+from splitbrain.checkers.interpret.records import Record, Records
+from splitbrain.checkers.interpret.times import precedence, unit_of
+from splitbrain.checkers.interpret.words import CALLS, OUTCOMES, RETURNS
 
-_IDS = ("id", "op_id", "opid", "request_id", "req_id", "call_id")
-_KINDS = ("type", "kind", "event")
-#: Porcupine's kind of an event is a boolean.
-_CALLS = frozenset({"call", "callevent", "invoke", "start", "begin", "request", "false", "0"})
-_RETURNS = frozenset({"return", "returnevent", "ret", "end", "response", "true", "1"})
-#: Go writes zeros into these fields of a return.
-_CALL_FIELDS = frozenset({*CLIENTS, *NAMES, *REQUESTS, "key", "value"})
-#: Whether records form an event list is decided from so many at the start.
-_SAMPLE = 2000
-
-_Row = dict[str, Any]
+_Fields = dict[str, Any]
 
 
-def name_completions(events: Sequence[_Row]) -> None:
-    """Give a completion without an ``f`` that of its process's invocation."""
-    if all(event.get("f") is not None for event in events):
-        return
-    pending: dict[Any, Any] = {}
-    for event in events:
-        process = hashable(event.get("process"))
-        if field_of(event.get("type")) == "invoke":
-            pending[process] = event.get("f")
-        elif (f := pending.pop(process, None)) is not None and event.get("f") is None and process is not None:
-            event["f"] = None if is_transaction(event.get("value")) else f
-
-
-def has_id(names: Collection[str]) -> bool:
-    """Whether one of these fields may identify an operation."""
-    return any(name in names for name in _IDS)
-
-
-def is_return(row: Record) -> bool:
-    """Whether the row of a table is the return of a call."""
-    return has_id(row) and any(
-        word(row.get(name)) in (_RETURNS | OUTCOMES.keys()) - _CALLS for name in _KINDS
-    )
-
-
-def may_be_event_list(names: Collection[str]) -> bool:
-    """Whether these are the columns of such a list."""
-    return all(any(name in names for name in group) for group in (_IDS, _KINDS, ANSWERS))
-
-
-def as_operations(parsed: Parsed, source: str, mapping: FieldMapping) -> Parsed | None:
-    """Join calls and returns, and apply the mapping; None if the records are no such list.
+def as_operations(records: Records, mapping: FieldMapping, source: str) -> tuple[Records, FieldMapping]:
+    """Join calls and returns, and return the mapping for the result. Other records stay as they are.
 
     Raises:
         HistoryError: the IDs do not pair.
     """
-    event_mapping, operation_mapping = _split_mapping(mapping)
-    fields = _pairing_fields(
-        [_normalized(event_mapping.renamed(record)) for record in parsed.records[:_SAMPLE]]
+    first = _named(records.shapes[0])
+    roles = {name: _role(name, mapping) for name in first}
+    if "id" not in roles.values() or {"call", "return"} <= set(roles.values()):
+        return records, mapping
+    shapes = list(map(_named, records.shapes))
+    fields = {role: _declared(role, mapping) for role in ("id", "type", "time")}
+    identifiers = [name for name in first if roles[name] == "id" and all(name in shape for shape in shapes)]
+    kinds = (
+        [fields["type"]]
+        if fields["type"]
+        else [Source("type", name, {}) for name in ("type", "kind", "event")]
     )
-    if fields is None:
-        return None
-    rows = list(map(_normalized, event_mapping.apply(parsed.records, source)))
-    # `fields` holds the name of the ID field, and that of the kind field.
-    identifiers = [hashable(row.get(fields[0])) for row in rows]
-    is_call = [word(row.get(fields[1])) in _CALLS for row in rows]
-    calls, returns = paired(identifiers, is_call, lambda place: f"{source}: {parsed.where(place)}")
-    times = _take_times(rows, parsed, source)
-    records = [
-        _operation(rows[call], None if ret < 0 else rows[ret], fields, (times[call], times[ret]))
-        for call, ret in zip(calls, returns, strict=True)
-    ]
-    return Parsed(
-        operation_mapping.apply(records, source), parsed.format, lambda place: parsed.where(calls[place])
-    )
+    kind = next((one for one in kinds if _is_kind(one, shapes, roles)), None)
+    if kind is None or not identifiers:
+        return records, mapping
+
+    identifier = fields["id"].path if fields["id"] else min(identifiers, key=len)
+    times = sorted((name for name in first if roles[name] == "time"), key=precedence)
+    time = fields["time"] or next((Source("time", name, {}, unit_of(name)) for name in times), None)
+    if time is None and "index" in roles.values():
+        time = Source("time", "index", {})
+    are_calls = array("q", (word(kind.translate(shape[kind.path])) in CALLS for shape in shapes))
+    ids = records.numbered([shape[identifier] for shape in shapes])
+    calls, returns = _paired(*ids, take(are_calls, records.shape_of), records, source)
+    joined = records.joined(calls, returns, _Joiner(identifier, kind, time, mapping))
+    sources = [_inside_groups(one) for one in mapping.sources if one.role not in fields]
+    sources += [Source(role, role, {}, time.unit if time else 0) for role in ("call", "return")]
+    return joined, replace(mapping, sources=tuple(sources))
 
 
-class Templates:
-    """The counterpart of `as_operations` for the fast reader (`checkers.interpret.scanning.layouts`).
-
-    That reader groups records of the same shape, and passes one example of each shape.
-
-    Attributes:
-        fields: the names of the ID and of the kind; None if the records are no event list.
-    """
-
-    def __init__(self, records: Sequence[Record], mapping: FieldMapping) -> None:
-        self._outer, self._inner = _split_mapping(mapping)
-        self._rows = list(map(_normalized, self._outer.apply(records, "")))
-        self.fields = _pairing_fields(self._rows)
-
-    def has_times(self) -> bool:
-        """Whether an event has a time or an index."""
-        return any(columns_in(row) or row.keys() & {"time_ns", "index"} for row in self._rows)
-
-    def identifiers_and_calls(self) -> tuple[list[Any], list[bool]]:
-        """Return the ID of each record, and whether it is a call."""
-        assert self.fields is not None, "it is an event list"
-        identifier, kind = self.fields
-        return [row[identifier] for row in self._rows], [word(row[kind]) in _CALLS for row in self._rows]
-
-    def operations(self, pairs: Sequence[Sequence[Record]], times: Sequence[Any]) -> Sequence[Record]:
-        """Return the record of each call and its return, if it has one."""
-        assert self.fields is not None, "it is an event list"
-        rows = iter(map(_normalized, self._outer.apply([record for pair in pairs for record in pair], "")))
-        records = [
-            _operation(next(rows), next(rows) if pair[1:] else None, self.fields, times) for pair in pairs
-        ]
-        return self._inner.apply(records, "")
+def _inside_groups(source: Source) -> Source:
+    """Return the field as the joined record has it, in which the ``value`` of each event is an input or an output."""
+    if not source.path.startswith("value."):
+        return source
+    group = "output" if source.role in ("result", "outcome", "error", "found", "revision") else "input"
+    return replace(source, path=source.path.replace("value", group, 1))
 
 
-def _split_mapping(mapping: FieldMapping) -> tuple[FieldMapping, FieldMapping]:
-    """Return the mapping of the events' fields, and that of the operations' inputs and outputs."""
-    inner = tuple(source for source in mapping.sources if source.path.startswith(("input.", "output.")))
-    outer = tuple(source for source in mapping.sources if source not in inner)
-    return replace(mapping, sources=outer), replace(mapping, sources=inner)
-
-
-def paired(identifiers: Sequence[Any], is_call: Sequence[int], where: Where) -> tuple[array[int], array[int]]:
-    """Return the places of the calls, and those of their returns or -1.
-
-    Raises:
-        HistoryError: the IDs do not pair.
-    """
-    calls, returns = array("q"), array("q")
-    pending: dict[Any, int] = {}
-    for place, identifier in enumerate(identifiers):
-        # A call needs an ID that is not pending, and a return needs one that is.
-        if is_call[place] == (identifier in pending):
-            fault = "repeats the ID of a pending call" if is_call[place] else "has the ID of no pending call"
-            raise HistoryError(
-                f"{where(place)} {fault}, {show(identifier, 40)}; give each call its own ID, and list it before its "
-                "return"
-            )
-        if is_call[place]:
-            pending[identifier] = len(calls)
-            calls.append(place)
-            returns.append(-1)
-        else:
-            returns[pending.pop(identifier)] = place
-    return calls, returns
-
-
-def _operation(call: _Row, ret: _Row | None, fields: tuple[str, str], times: Sequence[Any]) -> _Row:
-    """Join a call and its return into one record. `fields` names their ID and kind, and `times` holds their times."""
-    operation = _with_input({name: call[name] for name in call if name not in fields}) | {
-        "call": times[0],
-        "return": None,
-    }
-    if ret is not None:
-        kind, rest = word(ret.get(fields[1])), {name: ret[name] for name in ret if name not in fields}
-        # A kind such as "timeout" marks the return and also gives its outcome.
-        _add_return(operation, rest | ({} if kind in _RETURNS else {"outcome": kind}), times[1])
-    return operation
-
-
-def _normalized(record: Record) -> _Row:
+def _named(record: Record) -> _Fields:
     return {field_of(name): value for name, value in record.items()}
 
 
-def _pairing_fields(rows: Sequence[_Row]) -> tuple[str, str] | None:
-    """Return the names of the ID and of the kind; None if there are none, or if the events pair by process."""
-    identifier = next(
-        (name for name in _IDS if rows and all(row.get(name) is not None for row in rows)), None
-    )
-    if identifier is None or all(
-        "type" in row and row.get("process") is not None and word(row["type"]) in OUTCOMES for row in rows
-    ):
-        return None
-    # A field is the kind if each of its values means a call, a return or an outcome, and some return has a call.
-    for name in _KINDS:
-        calls = {hashable(row[identifier]) for row in rows if word(row.get(name)) in _CALLS}
-        others = [row for row in rows if word(row.get(name)) not in _CALLS]
-        is_kind = all(word(row.get(name)) in _RETURNS | OUTCOMES.keys() for row in others)
-        if is_kind and any(hashable(row[identifier]) in calls for row in others) and not is_span(rows[0]):
-            return identifier, name
-    return None
+def _declared(role: str, mapping: FieldMapping) -> Source | None:
+    return next((one for one in mapping.sources if one.role == role), None)
 
 
-def _take_times(rows: Sequence[_Row], parsed: Parsed, source: str) -> Sequence[int | None]:
-    """Remove and return the time of each event. Without distinct times, the events are numbered from 1."""
-    columns = [Column("time_ns")] if "time_ns" in rows[0] else columns_in(rows[0]) or [Column("index")]
-    try:
-        times = moments([row.pop(columns[0].name, None) for row in rows], columns[0].unit)
-    except NoTimeError as error:
-        raise HistoryError(f"{source}: {parsed.where(error.place)} {error}: correct it") from None
-    if len(set(times)) == 1:
-        return range(1, len(rows) + 1)
-    if None in times:
-        raise HistoryError(
-            f"{source}: {parsed.where(times.index(None))} has no time; give all events one, or none"
-        )
-    return times
+def _role(name: str, mapping: FieldMapping) -> str | None:
+    given = next((one.role for one in mapping.sources if one.path == name), None)
+    return given or (None if name in mapping.ignored else role_of(name))
 
 
-def _with_input(row: _Row) -> _Row:
-    """Rename a map in ``value`` to ``input``, unless the event names its operation and that map is plain data."""
-    value = row.get("value")
-    if isinstance(value, dict) and (
-        row.keys().isdisjoint(NAMES) or not _normalized(value).keys().isdisjoint(("key", "value"))
-    ):
-        row["input"] = row.pop("value")
-    return row
+def _is_kind(field: Source, shapes: Sequence[_Fields], roles: dict[str, str | None]) -> bool:
+    """Whether each value of a field means a call or a return, and the events do not pair by their processes."""
+    words = {word(field.translate(shape.get(field.path))) for shape in shapes}
+    if "invoke" in words and not set(CLIENT_ROLES).isdisjoint(roles.values()) and words.isdisjoint(RETURNS):
+        return False
+    return bool(words & CALLS) and bool(words - CALLS) and words <= CALLS | RETURNS | OUTCOMES.keys()
 
 
-def _add_return(operation: _Row, row: _Row, time: int | None) -> None:
-    """Merge the fields of a return, `row`, into the record of its call."""
-    if "value" in row and all(row.get(name) is None for name in RESPONSES):
-        row["output" if "input" in operation else "result"] = row.pop("value")
-    if field_of(name_field(operation)[1]) in READS:  # its argument must not pass for its result
-        operation.pop("value", None)
-    # The return's fields override the call's, except that `_CALL_FIELDS` only fill gaps.
-    for name, value in row.items():
-        if operation.get(name) is None or (value is not None and name not in _CALL_FIELDS):
-            operation[name] = value
-    operation["return"] = time
+def _paired(
+    numbers: Column, identifiers: Sequence[Any], is_call: Column, records: Records, source: str
+) -> tuple[Column, Column]:
+    """Return the places of the calls, and those of their returns or -1. `numbers` stand for `identifiers`."""
+    calls, returns = array("q"), array("q")
+    pending: dict[int, int] = {}
+    for place, number in enumerate(numbers):
+        # A call needs an ID that is not pending, and a return needs one that is.
+        if is_call[place] == (number in pending):
+            fault = "repeats the ID of a pending call" if is_call[place] else "has the ID of no pending call"
+            raise HistoryError(
+                f"{source}: {records.parsed.where(place)} {fault}, {show(freeze(identifiers[number]), 40)}; give each "
+                "call its own ID, and list it before its return"
+            )
+        if is_call[place]:
+            pending[number] = len(calls)
+            calls.append(place)
+            returns.append(-1)
+        else:
+            returns[pending.pop(number)] = place
+    return calls, returns
+
+
+class _Joiner:
+    """Makes one record of a call and its return."""
+
+    def __init__(self, identifier: str, kind: Source, time: Source | None, mapping: FieldMapping) -> None:
+        self._identifier, self._kind, self._time, self._mapping = identifier, kind, time, mapping
+
+    def __call__(self, call: Record, ret: Record | None, places: Sequence[int]) -> Record:
+        operation, _, call_time = self._split(call, places[0])
+        names_operation = any(_role(name, self._mapping) in ("f", "kind") for name in operation)
+        value = operation.get("value")
+        if isinstance(value, dict) and not (
+            names_operation and _named(value).keys().isdisjoint(("key", "value"))
+        ):
+            operation["input"] = operation.pop("value")
+        elif "value" in operation:
+            operation["argument"] = operation.pop("value")
+        operation |= {"call": call_time, "return": None}
+        if ret is None:
+            return operation
+
+        response, kind, operation["return"] = self._split(ret, places[1])
+        if kind not in RETURNS:  # such as "timeout"
+            operation["outcome"] = kind
+        if "value" in response and all(role_of(name) != "result" for name in response):
+            response["output" if "input" in operation else "result"] = response.pop("value")
+        # Go writes zeros into the fields of a return that only a call sets.
+        for name, cell in response.items():
+            is_of_call = _role(name, self._mapping) in (
+                *CLIENT_ROLES,
+                "f",
+                "kind",
+                "argument",
+                "key",
+                "value",
+            )
+            if not is_of_call or (operation.get(name) is None and name != "value"):
+                operation[name] = operation.get(name) if cell is None else cell
+        return operation
+
+    def _split(self, record: Record, place: int) -> tuple[_Fields, str, Any]:
+        """Return the other fields of an event, its kind, and its time."""
+        fields = _named(record)
+        del fields[self._identifier]
+        kind = word(self._kind.translate(fields.pop(self._kind.path)))
+        time = place if self._time is None else fields.pop(self._time.path, None)
+        return fields, kind, time

@@ -1,14 +1,8 @@
 """Reads history files of all formats, and writes splitbrain's JSON lines.
 
-A `Reading` holds the events of a file before they are interpreted. The *mapping* holds the user's ``--field`` options.
-The parameter `form` names a file format.
-
-Rules of this module
-    1. A file is decompressed and decoded (`checkers.formats.unpack`), and its format is detected. A fast *scanner*
-       (`checkers.interpret.scanning`) tries it first, and the *general reader* takes what that leaves.
-    2. `checkers.interpret.building` then does what all formats need: it orders the events, fills in missing processes
-       and invocations, and moves keys out of values.
-    3. Where a file can be read in two ways, the choice is returned in `History.assumptions`.
+A file is decompressed and decoded (`checkers.formats.unpack`), and its format is detected. A fast *scanner*
+(`checkers.interpret.scanning`) tries it first, and the parser of its format takes what that leaves. Both hand its
+records to `checkers.interpret.reader`. The parameter `form` names a file format.
 
 A truncated file is never valid. If each record is a whole operation, a missing write may explain what an earlier line
 read, so a violation then counts only if every client went on after it.
@@ -21,7 +15,6 @@ import io
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import IO, Any
@@ -37,14 +30,11 @@ from splitbrain.checkers.history import (
     Op,
     collector_paused,
 )
-from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, VALID, Assumption
+from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, VALID, Doubt
 from splitbrain.checkers.interpret import etcd, readers, scanning
 from splitbrain.checkers.interpret.detection import FORMATS, HEAD_BYTES, detect_format, format_of_head
-from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.native import events_of_run
-from splitbrain.checkers.interpret.parsed_origin import attach_parser, parsed_history
-from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import VALUE_STORING, field_of
+from splitbrain.checkers.interpret.names import field_of
+from splitbrain.checkers.interpret.options import FieldMapping, Fields, mapping_of
 
 DIGITS_MAX = 4300  # Python's limit for parsing an integer
 _TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
@@ -183,17 +173,16 @@ def read_files(
         if len(texts) > 1:
             whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
         history = _parse(whole, format, source, order, fields, scans=not were_scanners_tried)
-    unread_files = tuple(
-        Assumption(
+    history.assumptions += tuple(
+        Doubt(
             f"the file {_short_name(file)}",
             VALID,
             remedy=f"give --field ignore={file.name} to check the rest",
+            topic=str(file),
         )
         for file in unread
         if field_of(file.name) not in history.ignored
     )
-    history.assumptions += unread_files
-    history.origin = replace(history.origin, unread_files=unread_files)
     return history
 
 
@@ -231,45 +220,7 @@ def _scan(
             return f"operation {place}"
 
     with collector_paused():
-        reading = scanning.scan(file, form, where, mapping, order)
-        # Only the general reader keeps the client of each record.
-        if reading is None or (reading.is_whole and reading.may_have_statements(mapping)):
-            return None
-        try:
-            history = history_from(reading, source, order, mapping)
-        except HistoryError:  # the general reader finds it again, with the values of all fields
-            return None
-    # No function for rereading is needed if interpretation has changed nothing.
-    if history.fields or not (reading.regular and reading.is_as_recorded(uses_keys=True)):
-        _allow_rereading(history, reading, lambda: unpack.Text(text(), False), order, mapping)
-    return history
-
-
-def _allow_rereading(
-    history: History, reading: Reading, text: Callable[[], unpack.Text], order: str, mapping: FieldMapping
-) -> None:
-    """Let the history's origin read its file again: for user code, and with the times of another field."""
-    source = history.source
-
-    def read_text() -> unpack.Text:
-        try:
-            return text()
-        except OSError as error:
-            raise unreadable(source, error) from None
-
-    form = reading.format
-    # A file that splitbrain wrote, read without any option that changes events.
-    may_be_run = (
-        reading.metadata.is_native
-        and (form, order) == ("jsonl", "auto")
-        and mapping == mapping_of((), mapping.terms)
-        and not mapping_of(history.fields).has_meanings
-    )
-    attach_parser(
-        history,
-        lambda other_order, other_mapping: _parse(read_text(), form, source, other_order, other_mapping),
-        (lambda: events_of_run(read_text().data, source)) if may_be_run else None,
-    )
+        return scanning.scan(file, form, source, where, order, mapping)
 
 
 def _short_name(file: unpack.Place) -> str:
@@ -313,8 +264,7 @@ def _read_report(
 
     with collector_paused():
         watched = records(watches, read_texts(watches, source))
-        reading = etcd.read_report(records(files, texts), watched, source, mapping.ignored)
-        return parsed_history(reading, source, "auto", mapping)
+        return etcd.read_report(records(files, texts), watched, source, mapping.ignored)
 
 
 def unreadable(source: str, error: OSError) -> Exception:
@@ -354,9 +304,7 @@ def _parse(
         with collector_paused():
             history = _scan(io.BytesIO(data), form, source, order, mapping, lambda: data) if scans else None
             if history is None:
-                reading = readers.read(data, form, source, mapping)
-                history = history_from(reading, source, order, mapping)
-                _allow_rereading(history, reading, lambda: text, order, mapping)
+                history = readers.read(data, form, source, order, mapping)
     except ValueError as error:
         # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
         digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)
@@ -373,38 +321,3 @@ def _parse(
             f"{source}: the file is truncated; only the operations before the truncation were checked",
         )
     return history
-
-
-def history_from(reading: Reading, source: str, order: str, mapping: FieldMapping) -> History:
-    """Build the history, and reject it if it lacks its values."""
-    try:
-        history = parsed_history(reading, source, order, mapping)
-        is_final = not history.origin.is_provisional  # a user's model may yet ask for other fields
-        if mapping.terms is None or (
-            is_final and history.assumptions and all(op.value is None for op in history.samples)
-        ):
-            _expect_values(history, source)
-    except HistoryError as error:
-        raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
-    return history
-
-
-def _expect_values(history: History, source: str) -> None:
-    """Reject a history whose values are in a field of another name, since any model would pass it.
-
-    Raises:
-        HistoryError: a client writes, but no line has a value.
-    """
-    has_writes = False
-    for op in history.samples:
-        is_write = op.f in VALUE_STORING and type(op.process) is int
-        # Any value will do, unless there are assumptions such as unused fields; then a write must have one.
-        if op.value is not None and (is_write or not history.assumptions):
-            return
-        has_writes = has_writes or is_write
-    if has_writes:
-        unused = ", ".join(assumption.field for assumption in history.assumptions if assumption.field)
-        raise HistoryError(
-            f"{source}: the history has writes, but no line has a field named value (unused fields: "
-            f"{unused or 'none'}); store the values written and read in a field with that name"
-        )

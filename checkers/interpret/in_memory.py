@@ -13,23 +13,26 @@ import datetime as dt
 import io
 import json
 import os
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from pathlib import Path
 from typing import IO, Any, TypeAlias
 
+import msgspec
+
 from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
-from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.history.values import freeze, number, show
-from splitbrain.checkers.interpret.clients import number_clients
-from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
+from splitbrain.checkers.history.events import in_columns
+from splitbrain.checkers.history.values import are_json, freeze, number, show
+from splitbrain.checkers.interpret.clients import may_be_client, number_clients
+from splitbrain.checkers.interpret.conventions import apply_conventions, fill_in_omissions
 from splitbrain.checkers.interpret.files import convert_texts, parse_history
 from splitbrain.checkers.interpret.joining import read_joined
-from splitbrain.checkers.interpret.parsed_origin import ParsedOrigin, parsed_history
-from splitbrain.checkers.interpret.reading import Metadata, Reading
+from splitbrain.checkers.interpret.meanings import with_stated_meanings
+from splitbrain.checkers.interpret.options import FieldMapping, Fields, mapping_of
+from splitbrain.checkers.interpret.plain_events import needs_rules, with_rules
+from splitbrain.checkers.interpret.questions import Questions
+from splitbrain.checkers.interpret.shorthands import Shorthands
 
 Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | Iterable[str | Path] | IO[Any]
 """The inputs of `history_of`."""
@@ -67,9 +70,9 @@ def history_of(
         files = {"history": RawRecords(lines, "record {}".format)}
         return converted_history(files, convert, "history", order, mapping_of(fields))
     kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
-    for place, line in enumerate(lines):
-        if not isinstance(line, kind):
-            raise HistoryError(f"line {place} of the history is {_short_repr(line)}: {_REMEDY}")
+    if not all(issubclass(one, kind) for one in set(map(type, lines))):
+        place = next(place for place, line in enumerate(lines) if not isinstance(line, kind))
+        raise HistoryError(f"line {place} of the history is {_short_repr(lines[place])}: {_REMEDY}")
     if kind is Mapping:
         return _of_dicts(lines, fields, order)
     ignored = mapping_of(fields).ignored
@@ -86,40 +89,22 @@ def with_declarations(history: History, mapping: FieldMapping) -> History:
         return history
     declared = history.with_lines(with_stated_meanings(history.lines, mapping))
     declared.ignored |= mapping.ignored
-    if isinstance(origin := history.origin, ParsedOrigin):  # they also hold when the input is read again
-        meanings = origin.mapping.extended(f"{role}={text}" for role, text in mapping.errors)
-        declared.origin = replace(
-            origin, mapping=meanings, may_be_run=origin.may_be_run and not mapping.errors
-        )
     return declared
 
 
 def interpreted(history: History) -> History:
     """Interpret events that a program has made, such as those of a run, as their file would be."""
-    reading = Reading(
-        history.lines,
-        "memory",
-        where="event {}".format,
-        timed=history.timed,
-        bare_mismatch=history.bare_mismatch,
-        is_complete=isinstance(history.lines, Events),
-        clients=history.origin.clients,
-        metadata=Metadata(
-            model=history.model,
-            initial=history.initial,
-            checkers=history.checkers,
-            fields=history.fields,
-            is_native=True,
-        ),
-    )
-    result = parsed_history(reading, history.source, "lines", FieldMapping(ignored=history.ignored))
-    # Return a copy of the original, with the interpreted events, and the notes and assumptions of both.
-    merged = history.with_lines(result.lines)
-    merged.notes = (*history.notes, *result.notes)
-    merged.ignored = result.ignored
-    merged.origin = replace(result.origin, locator=history.locate)
-    merged.assumptions = tuple(dict.fromkeys((*history.assumptions, *result.assumptions)))
-    return merged
+    result = history.with_lines(in_columns(history.lines))
+    shorthands = Shorthands(FieldMapping(), Questions(history.source))
+    if any(map(may_be_client, result.samples)):
+        result.lines, notes, assumptions = number_clients(history.lines, history.ignored)
+        result.notes += notes
+        result.assumptions = tuple(dict.fromkeys((*result.assumptions, *assumptions)))
+    fill_in_omissions(result)
+    if any(needs_rules(op, is_jepsen=True) for op in result.samples):
+        result.lines = with_rules(result.lines, shorthands)
+    apply_conventions(result, shorthands)
+    return result
 
 
 def _of_file(file: Any, fields: Fields, order: str, convert: str | Callable[[Any], Any] | None) -> History:
@@ -141,8 +126,15 @@ def _of_file(file: Any, fields: Fields, order: str, convert: str | Callable[[Any
     return parse_history(text.data, source=source, order=order, fields=fields)
 
 
-def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields, order: str) -> History:
+def _of_dicts(lines: Sequence[Mapping[str, Any]], fields: Fields, order: str) -> History:
     """Encode the dicts as JSON, and read that (rule 1)."""
+    if are_json(lines):  # msgspec is fast, but would change other values, such as NaN and bytes
+        try:
+            data = msgspec.json.encode(lines)
+        except (ValueError, OverflowError):  # a lone surrogate, or too many digits
+            pass
+        else:
+            return parse_history(data, "json", order=order, fields=fields)
     texts = []
     for place, line in enumerate(lines):
         try:

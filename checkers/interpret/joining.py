@@ -9,7 +9,6 @@ from __future__ import annotations
 import io
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -19,14 +18,12 @@ from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
 from splitbrain.checkers.history import History, HistoryError, NoHistoryError, collector_paused
 from splitbrain.checkers.interpret import readers, scanning
 from splitbrain.checkers.interpret.detection import detect_format
-from splitbrain.checkers.interpret.event_lists import has_id
-from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.fields.span_fields import CLIENTS
-from splitbrain.checkers.interpret.files import convert_texts, history_from, read_texts, unreadable
-from splitbrain.checkers.interpret.maps import read_parsed, records_inside
-from splitbrain.checkers.interpret.order.times import holds_times
-from splitbrain.checkers.interpret.parsed_origin import attach_parser
-from splitbrain.checkers.interpret.records import Record, field_of
+from splitbrain.checkers.interpret.files import convert_texts, read_texts, unreadable
+from splitbrain.checkers.interpret.layout import TIME_ROLES
+from splitbrain.checkers.interpret.names import CLIENT_ROLES, field_of, role_of
+from splitbrain.checkers.interpret.options import FieldMapping, Fields, mapping_of
+from splitbrain.checkers.interpret.reader import Reading, records_inside
+from splitbrain.checkers.interpret.records import Record
 from splitbrain.checkers.verdict.words import counted
 
 
@@ -55,8 +52,6 @@ def read_joined(
     with collector_paused():
         history = parts.scanned(order) or parts.interpreted(order)
     history.notes = (f"{counted(len(files), 'file')} were joined into one history", *history.notes)
-    # `order` stays as the user gave it, since the history's own is already resolved.
-    attach_parser(history, lambda _order, mapping: read_joined(paths, form, order=order, fields=mapping))
     return history
 
 
@@ -101,15 +96,12 @@ class _Parts:
         return whole, layouts.pop()[0] if len(layouts) == 1 else ""
 
     def scanned(self, order: str) -> History | None:
-        """Read the files into columns; None if they need the general reader."""
-        is_joined, order = order == "auto", "time" if order == "auto" else order
-        reading = scanning.scan(*self._concatenated(), self._where, self._mapping, order)
-        with suppress(HistoryError):  # the general reader finds it again
-            if reading is not None and reading.names_processes:
-                history = history_from(
-                    replace(reading, is_joined=is_joined), self._source, order, self._mapping
-                )
-                return history if history.names_processes else None
+        """Read the files into columns; None if they need their parsers."""
+        order = "time" if order == "auto" else order
+        with suppress(HistoryError):  # the parser finds it again
+            text, form = self._concatenated()
+            history = scanning.scan(text, form, self._source, self._where, order, self._mapping)
+            return history if history is not None and history.names_processes else None
         return None
 
     @cached_property
@@ -135,7 +127,7 @@ class _Parts:
         return "a line that has changed since"
 
     def interpreted(self, order: str) -> History:
-        """Read the files with the general reader."""
+        """Read the files with their parsers."""
         parts = list(self._parsed.values())
         if not parts:
             raise NoHistoryError(
@@ -155,30 +147,29 @@ class _Parts:
             records += self._records(name, part, order)
             if not truncation:
                 truncation = part.truncation
-        joined = Parsed(records, parts[0].format, self._where, header=header, truncation=truncation)
-        reading = read_parsed(joined, self._source, self._mapping)
+        questions = [question for part in parts for question in part.questions]
+        joined = Parsed(
+            records, parts[0].format, self._where, header=header, truncation=truncation, questions=questions
+        )
 
         # The order of the lines says nothing across files, so times or a common index must give one.
-        if order == "auto" and not reading.regular:  # the reader of etcd's reports has ordered them
-            has_times = reading.timed or any(time is not None for time in reading.times or ())
-            if has_times:
-                order = "time"
-            elif reading.numbered and len({op.index for op in reading.lines}) == len(reading.lines):
-                order = "index"
-            else:
-                raise _without_order(self._source)
-            reading = replace(reading, is_joined=has_times)
-        return history_from(reading, self._source, order, self._mapping)
+        if order == "auto":
+            has_times = all(not self._roles(part).isdisjoint(TIME_ROLES) for part in parts if part.records)
+            order = "time" if has_times else "index"
+        return Reading(joined, self._source, order, self._mapping).read_parsed()
+
+    def _roles(self, part: Parsed) -> set[str | None]:
+        """Return the roles of a file's fields."""
+        names = {field_of(name) for record in part.records for name in record} - self._mapping.ignored
+        return {*map(role_of, names), *(source.role for source in self._mapping.sources)}
 
     def _records(self, name: str, part: Parsed, order: str) -> Sequence[Record]:
         """Return a file's records, each with a process; reject them if nothing orders them among other files."""
-        fields = {field_of(field) for record in part.records for field in record}
-        fields |= {source.role for source in self._mapping.sources}
-        has_order = order == "lines" or any(map(holds_times, fields)) or fields & {"time_ns", "index"}
-        if part.records and not has_order:
+        roles = self._roles(part)
+        if part.records and order != "lines" and roles.isdisjoint((*TIME_ROLES, "index")):
             raise _without_order(name)
         # Without a field for the client or for an ID, the file is one client.
-        if fields.isdisjoint(CLIENTS) and not has_id(fields):
+        if roles.isdisjoint((*CLIENT_ROLES, "id")):
             return [{**record, "process": name} for record in part.records]
         return part.records
 

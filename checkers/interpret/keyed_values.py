@@ -14,15 +14,14 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.history import READS, Op, is_transaction
-from splitbrain.checkers.history.assumptions import assume_field
+from splitbrain.checkers.history.values import same
 
 #: The note on a history whose keys were split off its values.
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
 )
-#: The word of the assumption that leaves pairs unsplit, and its value of ``--field``.
+#: The word of the assumption that leaves pairs unsplit.
 PAIRS = "pairs"
-WHOLE_VALUES = assume_field(PAIRS)
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 
 
@@ -72,3 +71,41 @@ def apart(op: Op) -> Op:
         return op
     key, value = op.value
     return msgspec.structs.replace(op, key=key, value=value)
+
+
+def _may_have_keys(lines: Sequence[Op]) -> bool:
+    """Whether `with_keys` may split these events, or those of which they are the samples."""
+    return all(
+        op.key is None and isinstance(op.value, list) and len(op.value) in (2, 3)
+        for op in lines
+        if op.type == "invoke" and type(op.process) is int
+    )
+
+
+def with_keys(lines: Sequence[Op]) -> list[Op] | None:
+    """Split keys off values like `by_key`, but without using the operations' names."""
+    invocations = (op for op in lines if op.type == "invoke" and type(op.process) is int)
+    if not _may_have_keys(lines):
+        return None
+    # As evidence, require one invocation of the form [key, null] or [key, [...]].
+    if not any(len(op.value) == 2 and isinstance(op.value[1], list | None) for op in invocations):
+        return None
+    invoked: dict[int | str, list[Any]] = {}
+    split = []
+    for op in lines:
+        if op.type == "invoke" and type(op.process) is int:
+            invoked[op.process] = op.value
+        argument, value = invoked.get(op.process), op.value
+        # Split an event if its value has the length and the key of its process's last invocation.
+        if (
+            argument
+            and isinstance(value, list)
+            and len(value) == len(argument)
+            and same(value[0], argument[0])
+        ):
+            split.append(
+                msgspec.structs.replace(op, key=value[0], value=value[1] if len(value) == 2 else value[1:])
+            )
+        else:
+            split.append(op)
+    return split

@@ -24,43 +24,30 @@ from typing import Any
 from splitbrain.checkers.formats.raw_records import split_records
 from splitbrain.checkers.formats.table import NULL_WORDS
 from splitbrain.checkers.formats.unpack import Text
-from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.history.assumptions import CONVERT_ADVICE
 from splitbrain.checkers.history.synonyms import CONTROLS, SPELLINGS, STATEMENTS
 from splitbrain.checkers.interpret.detection import HEAD_BYTES, format_of_head
-from splitbrain.checkers.interpret.fields import FieldMapping, word
-from splitbrain.checkers.interpret.fields.span_fields import (
-    ANSWERS,
-    ARGUMENTS,
-    CLIENTS,
-    ERRORS,
-    NAMES,
-    REQUESTS,
-    RESPONSES,
-)
-from splitbrain.checkers.interpret.fields.vocabulary import OPERATIONS
-from splitbrain.checkers.interpret.order.times import column_of, end_of
-from splitbrain.checkers.interpret.records import OUTCOMES, field_of
+from splitbrain.checkers.interpret.names import CLIENT_ROLES, REQUESTS, RESPONSES, field_of, role_of, word
+from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.row_changes import INSERT, UPDATE
-from splitbrain.checkers.interpret.spans import STATUS_FIELDS
-from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, usual_name
+from splitbrain.checkers.interpret.statement_tags import usual_name
+from splitbrain.checkers.interpret.words import OPERATIONS, OUTCOMES
 
 _Path = tuple[str, ...]
 #: How much of a file is examined, and how long the help may get.
 _BYTES_MAX, _RECORDS_MAX, _COLUMNS_MAX, _WORDS_MAX, _SAMPLE_CHARS = 4 << 20, 2000, 30, 12, 50
 _KNOWN_OPERATIONS = frozenset({*OPERATIONS, *STATEMENTS, *CONTROLS, *SPELLINGS})
-#: The usual names of the fields that a converter returns, other than times.
-_NAMES_BY_ROLE = {
-    "process": (*CLIENTS, *CONNECTIONS),
-    "f": NAMES,
-    "key": ("key",),
-    "value": ARGUMENTS,
-    "result": ANSWERS,
-    "type": STATUS_FIELDS,
-    "error": ERRORS[:2],
+#: The field that a converter returns for each role.
+_FIELDS_BY_ROLE = {
+    **{role: role for role in ("type", "f", "key", "value", "result", "error", "time")},
+    **dict.fromkeys(CLIENT_ROLES, "process"),
+    "kind": "f",
+    "call": "start",
+    "return": "end",
+    "argument": "value",
+    "outcome": "type",
 }
-#: The roles of ``--field`` that a converter calls otherwise.
-_FIELDS_BY_ROLE = {"call": "start", "return": "end", "argument": "value", "outcome": "type"}
 _QUESTIONS = {
     "process": "the client, or None",
     "f": "the name of the operation, such as read, write, cas or delete",
@@ -140,7 +127,10 @@ def _member_with_records(records: Sequence[Mapping[Any, Any]]) -> str | None:
 def _cells(record: Mapping[Any, Any]) -> Iterator[tuple[_Path, Any]]:
     """Yield the cells of a record. Those inside a request or a response get a path of two names."""
     for name, value in record.items():
-        is_group = isinstance(value, Mapping) and field_of(str(name)) in {*REQUESTS, *RESPONSES} - {"result"}
+        is_group = isinstance(value, Mapping) and field_of(str(name)) in {*REQUESTS, *RESPONSES} - {
+            "result",
+            "answer",
+        }
         if is_group:
             yield from (((name, inner_name), inner) for inner_name, inner in value.items())
         else:
@@ -201,17 +191,10 @@ class _Layout:
         name = field_of(path[-1])
         if self._is_left_out(path) or _spelled(path) in self._mapping.ignored:
             return None
-        if len(path) == 2 and field_of(path[0]) in RESPONSES and name in ANSWERS:
-            return "result"
-        for role, names in _NAMES_BY_ROLE.items():
-            if name in names:
-                return role
+        role = _FIELDS_BY_ROLE.get(role_of(_spelled(path)) or "")
         # Most records have a time. A "start" that only few have may bound a range, and a "ret" may be a code.
-        if 2 * len(self.columns[path]) <= self._count:
-            return None
-        if (end := end_of(name)) is not None and name != "ret":
-            return "start" if end.is_call else "end"
-        return "time" if column_of(name) is not None or name == "time_ns" else None
+        is_doubtful = 2 * len(self.columns[path]) <= self._count or name == "ret"
+        return None if role in ("start", "end", "time") and is_doubtful else role
 
     def _is_left_out(self, path: _Path) -> bool:
         """Whether a reader has left out this column, or a member of it."""
@@ -232,7 +215,10 @@ class _Layout:
             return all(names.get(role) == role for role in ("process", "type", "f")) and self._has_values()
         has_words = all(isinstance(cell, str) for cell in self.columns.get(self.paths.get("f", ()), ()))
         return (
-            has_words and names.get("f") in NAMES and {"start", "end"} <= names.keys() and self._has_values()
+            has_words
+            and role_of(names.get("f", "")) in ("f", "kind")
+            and {"start", "end"} <= names.keys()
+            and self._has_values()
         )
 
     def _has_values(self) -> bool:
@@ -336,7 +322,7 @@ class _Layout:
         for one in words:
             spelling = given[0].get(word(one), word(one)) if given else word(one)
             if field == "type":
-                meanings[one] = OUTCOMES.get(spelling)
+                meanings[one] = spelling if spelling in TYPES else OUTCOMES.get(spelling)
             elif has_statements and spelling in (INSERT, UPDATE):  # these say more than "write"
                 meanings[one] = spelling
             else:

@@ -14,16 +14,16 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from splitbrain.checkers.formats.plume import Name, Steps, parse_plume
-from splitbrain.checkers.history import HistoryError, Op, OpType
-from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.interpret.reading import Metadata, Reading
+from splitbrain.checkers.history import History, HistoryError, Op, OpType
+from splitbrain.checkers.interpret.conventions import as_read
+from splitbrain.checkers.interpret.options import FieldMapping
 
 FORMAT = "plume"
 
 _ABORTED = -1
 
 
-def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
+def read_plume(data: bytes, source: str, mapping: FieldMapping) -> History:
     """Read the transactions of a file.
 
     Raises:
@@ -35,13 +35,8 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     order = _likely_order(steps)
     lines, transactions = _lines(order, steps)
     line_numbers = [first_lines[name] for name in transactions]
-    return Reading(
-        lines,
-        FORMAT,
-        where=lambda place: f"line {line_numbers[place]}",
-        regular=True,
-        metadata=Metadata(initial=0),
-    )
+    history = History(lines, source=source, initial=0, format=FORMAT)
+    return as_read(history, lambda index, _type: f"line {line_numbers[index]}", mapping.ignored)
 
 
 def _likely_order(steps: Steps) -> list[Name]:

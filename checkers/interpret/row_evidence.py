@@ -40,8 +40,8 @@ from splitbrain.checkers.history.assumptions import (
 from splitbrain.checkers.history.calls import Call, hashable
 from splitbrain.checkers.history.synonyms import CONTROLS, STATEMENTS
 from splitbrain.checkers.history.values import FALSE, TRUE, same, show
-from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
 from splitbrain.checkers.interpret.row_changes import INSERT, UPDATE, RowChanges, Statement
+from splitbrain.checkers.interpret.words import is_acknowledgment
 
 RECORD_COUNTS = "record the count of rows of each update, in a field such as rows_affected"
 GIVE_INITIAL_ROWS = "give the rows that exist before the log with --initial"

@@ -6,22 +6,20 @@
     {op: SELECT, result: [[x, 1]]}                      scan          verb select
 
 An *event* (`Op`) is an invocation or a completion, and the name of its operation is its ``f``. A *control* is a begin,
-a commit or a rollback. A *column* holds a further field of the file, with one value for each event. `STATEMENTS` maps
-the name of each kind of statement to that of its step in a transaction, such as ``write`` to ``w``.
+a commit or a rollback. `STATEMENTS` maps the name of each kind of statement to that of its step in a transaction, such
+as ``write`` to ``w``.
 """
 
 from __future__ import annotations
 
-import re
-from collections import defaultdict
-from collections.abc import Collection, Hashable, Mapping, Sequence
-from itertools import count
-from typing import Any, NamedTuple
+from collections.abc import Collection, Hashable, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import DELETE_RANGE, SCAN, Op
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, HistoryError, Op
 from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.origin import StatementCells
 from splitbrain.checkers.history.synonyms import (
     BEGIN,
     COMMIT,
@@ -30,20 +28,10 @@ from splitbrain.checkers.history.synonyms import (
     STATEMENTS,
     is_locking_read,
 )
-from splitbrain.checkers.interpret.fields import RESERVED, FieldMapping
-from splitbrain.checkers.interpret.fields.field_table import Columns
-from splitbrain.checkers.interpret.fields.vocabulary import (
-    leaf,
-    may_hold_answers,
-)
-from splitbrain.checkers.interpret.records import field_of
+from splitbrain.checkers.interpret.names import field_of
 from splitbrain.checkers.interpret.row_changes import UPDATE
 from splitbrain.checkers.interpret.row_evidence import EXACT_COUNTS, HIDDEN_CONDITIONS, UNIQUE_INSERTS
 
-#: The usual names of the fields with the connection, the ID of the transaction, and the number of changed rows.
-CONNECTIONS = ("connection", "connection_id", "conn", "conn_id", "session", "session_id")
-_ID_NAME = r"(?:txn|tx|trx|transaction|xact)_?(?:id|no|num|number)?|xid"
-_COUNT_NAME = r"rows|row_?count|.*affected.*|deleted|updated"
 _USUAL_NAMES = {
     **dict.fromkeys(("start", "start_transaction", "begin_transaction"), BEGIN),
     "abort": ROLLBACK,
@@ -74,17 +62,13 @@ def usual_name(f: str) -> str:
     return "read" if is_locking_read(name) else _USUAL_NAMES.get(name, name)
 
 
-def id_field(names: Collection[str], mapping: FieldMapping) -> str:
-    """Return the name of the field with the ID of a transaction; "" if there is none."""
-    for name in names:
-        # The `leaf` of "meta.xid" is "xid". `mapping.ignored` has the names from --field ignore=NAME.
-        if re.fullmatch(_ID_NAME, leaf(name)) and name not in mapping.ignored:
-            return name
-    return ""
+def are_statements(fs: Collection[str]) -> bool:
+    """Whether each of these operations can be a statement."""
+    return set(map(usual_name, fs)) <= STATEMENTS.keys()
 
 
-def may_have_statements(fs: Collection[str], names: Collection[str], mapping: FieldMapping) -> bool:
-    """Whether a log with the operations `fs`, and further fields with these `names`, may have statements to group."""
+def may_have_statements(fs: Collection[str], declared: Collection[str]) -> bool:
+    """Whether the names of a log's operations, or the words of its ``--assume`` options, show it to have statements."""
     usual_fs = set(map(usual_name, fs))
     if BEGIN in fs and COMMIT in fs:  # even if no statement is known, so that the error names that statement
         return True
@@ -93,83 +77,62 @@ def may_have_statements(fs: Collection[str], names: Collection[str], mapping: Fi
     # Only a literal "begin" counts here, and not a synonym such as "start".
     if BEGIN in fs or COMMIT in usual_fs or ROLLBACK in usual_fs:
         return True
-    return _are_statements(fs, mapping) or bool(id_field(names, mapping))
+    # No model knows these names.
+    has_own_names = any(name in ("select", UPDATE) or is_locking_read(name) for name in map(field_of, fs))
+    is_declared = not {EXACT_COUNTS, HIDDEN_CONDITIONS, UNIQUE_INSERTS}.isdisjoint(declared)
+    return are_statements(fs) and (has_own_names or is_declared)
 
 
-def _are_statements(fs: Collection[str], mapping: FieldMapping) -> bool:
-    """Whether these operations are all statements, and a name or a declaration shows that they are meant as such."""
-    names = set(map(field_of, fs))
-    if not set(map(usual_name, names)) <= STATEMENTS.keys():
-        return False
-    if not names.isdisjoint(("select", UPDATE)) or any(
-        map(is_locking_read, names)
-    ):  # no model knows these names
-        return True
-    return not mapping.ignored.isdisjoint((EXACT_COUNTS, HIDDEN_CONDITIONS, UNIQUE_INSERTS))
-
-
-def tagged(
-    lines: Sequence[Op], extras: Columns, clients: Sequence[Hashable], mapping: FieldMapping
-) -> tuple[list[Op], Columns, list[Tag]] | None:
-    """Prepare a log for `Grouping`: give its operations the usual names, and make a `Tag` for each event.
+def tagged(history: History) -> tuple[list[Op], dict[tuple[int, bool], Tag]] | None:
+    """Give the operations of a log their usual names, and make a `Tag` for each event; None if it has no statements.
 
     For example, an ``INSERT`` with the fields ``session: "s1", xid: 7`` becomes a ``write`` with the tag
-    ``Tag("s1", 7, None, "insert")``.
+    ``Tag("s1", 7, None, "insert")``. The tags are by the pair of an event's index and whether it is an invocation.
 
-    Args:
-        lines: the events. The process of an event is "" if the file names none.
-        extras: the further fields of the file, each as a column with one value for each event.
-        clients: if one record of the file gives both events of an operation, the client of each record, by
-            `Op.index`; otherwise empty.
-        mapping: the user's ``--field`` options.
-
-    Returns:
-        The events, the fields that the tags have not used up, and the tags. None if nothing is to be grouped.
+    Raises:
+        HistoryError: a count of rows is impossible.
     """
-    columns = {name: column for name, column in extras.items() if name not in mapping.ignored}
-    empty_column: Sequence[Any] = [None] * len(lines)
-    ids = columns.pop(id_field(columns, mapping), empty_column)
-    connections = empty_column
-    for name in CONNECTIONS:
-        if name in columns:
-            connections = columns.pop(name)
-            break
-
-    # The process "nemesis" injects faults, and is no client.
-    events = [op if op.process == "nemesis" else _renamed(op) for op in lines]
+    has_names = may_have_statements(history.client_fs(), history.ignored)
+    if not has_names and not history.origin.statement_field:
+        return None
+    events = [_renamed(op) if type(op.process) is int else op for op in history.lines]
     if any(op.key is not None for op in events):
         _scan_without_keys(events)
-    changes = _take_counts(events, columns)
 
+    all_cells = history.origin.statement_cells
     tags = []
-    for op, named_connection, named_txn, changed in zip(lines, connections, ids, changes, strict=True):
-        connection = _connection_of(op, named_connection, clients)
-        if named_txn == "" or isinstance(named_txn, bool):  # neither identifies a transaction
-            txn = None
-        else:
-            txn = hashable(named_txn)
-        tags.append(Tag(connection, txn, changed, field_of(op.f)))
+    for recorded, op in zip(history.lines, events, strict=True):
+        # A file without invocations has cells only for its completions.
+        cells = all_cells.get((op.index, op.type == "invoke")) or all_cells.get((op.index, False))
+        connection, txn, count = cells or StatementCells(op.process if history.names_processes else None)
+        is_id = txn != "" and not isinstance(txn, bool)
+        tags.append(
+            Tag(
+                connection,
+                hashable(txn) if is_id else None,
+                _changed(history, op, count),
+                field_of(recorded.f),
+            )
+        )
 
-    has_controls = any(op.f in CONTROLS for op in events)
-    if not has_controls and not _ids_form_groups(events, tags):
-        if not _are_statements({op.f for op in lines if op.process != "nemesis"}, mapping):
+    if not any(op.f in CONTROLS for op in events) and not _ids_form_groups(events, tags):
+        if not has_names and all(tag.changed is None for tag in tags):
             return None
         tags = [tag._replace(txn=None) for tag in tags]  # each statement stands alone
-
-    # If the file names connections but no processes, each connection becomes a process: 0, 1, 2 and so on.
-    if all(op.process == "" and tag.connection is not None for op, tag in zip(events, tags, strict=True)):
-        numbers: dict[Hashable, int] = defaultdict(count().__next__)
-        events = [replace(op, process=numbers[tag.connection]) for op, tag in zip(events, tags, strict=True)]
-    return events, columns, tags
+    return events, {(op.index, op.type == "invoke"): tag for op, tag in zip(events, tags, strict=True)}
 
 
-def _connection_of(op: Op, named: Any, clients: Sequence[Hashable]) -> Hashable:
-    """Return the connection that the file names for an event, or else its client; None if it has neither."""
-    if named is not None:
-        return hashable(named)
-    if clients:  # a client's process may change within a transaction
-        return clients[op.index]
-    return None if op.process == "" else op.process
+def _changed(history: History, op: Op, count: object) -> bool | None:
+    """Return whether a write or a delete has changed a row; None if that is unknown, as for DB-API's count of -1."""
+    kind = STATEMENTS.get(op.f)
+    if op.type != "ok" or kind not in ("w", "delete", DELETE_RANGE) or count in (None, -1):
+        return None
+    if count not in (0, 1) and kind != DELETE_RANGE and op.key is not None:
+        raise HistoryError(
+            f"{history.where(op.index, op.type)}: the {op.f} of one key has changed {count} rows; record each row as "
+            "a statement of its own, or ignore the field of that count with --field ignore=FIELD"
+        )
+    return bool(count)
 
 
 def _ids_form_groups(events: Sequence[Op], tags: Sequence[Tag]) -> bool:
@@ -198,94 +161,7 @@ def _scan_without_keys(events: list[Op]) -> None:
     """Turn each read whose invocation has no key into a scan, such as a ``select`` of all rows."""
     is_scan: dict[int | str, bool] = {}  # for each process, whether its current operation is one
     for position, op in enumerate(events):
-        # A completion follows its invocation. Without processes they cannot be paired yet, so each event decides.
-        if op.type == "invoke" or op.process == "":
+        if op.type == "invoke":
             is_scan[op.process] = op.f == "read" and op.key is None
         if is_scan.get(op.process):
             events[position] = replace(op, f=SCAN)
-
-
-def _take_counts(events: Sequence[Op], columns: dict[str, Sequence[Any]]) -> list[bool | None]:
-    """Return for each event whether it changed a row, by a field such as ``rows_affected``; None if unknown.
-
-    Only successful writes and deletes have such a count. The counts are cleared in `columns`.
-    """
-    changed: list[bool | None] = [None] * len(events)
-    updates, range_deletes = [], []  # the positions of their events
-    for position, op in enumerate(events):
-        kind = STATEMENTS.get(op.f)
-        if kind == DELETE_RANGE:
-            range_deletes.append(position)
-        elif kind in ("w", "delete"):
-            updates.append(position)
-
-    for name, column in list(columns.items()):
-        counts = _answers_at(updates, column, events)
-        if not _are_row_counts(name, counts, events):
-            continue
-        # Other operations keep their values, since a field such as "result" also holds what reads return.
-        remaining = list(column)
-        used = updates
-        if re.fullmatch(_COUNT_NAME, leaf(name)):
-            _clear_implied_counts(remaining, events, _results(events, columns, name))
-            of_ranges = _answers_at(range_deletes, column, events)
-            if all(type(number) is int and number >= 0 for number in of_ranges.values()):
-                counts |= of_ranges
-                used = updates + range_deletes
-        for position, number in counts.items():
-            changed[position] = bool(number)
-        for position in used:
-            remaining[position] = None
-        columns[name] = remaining
-    return changed
-
-
-def _answers_at(positions: Sequence[int], column: Sequence[Any], events: Sequence[Op]) -> dict[int, Any]:
-    """Return the filled cells of the successful completions among these positions."""
-    return {at: column[at] for at in positions if column[at] is not None and events[at].type == "ok"}
-
-
-def _results(events: Sequence[Op], columns: Mapping[str, Sequence[Any]], count_name: str) -> list[Any]:
-    """Return what each event has returned. That is its value, or else still in a field such as ``result``."""
-    results = [op.value for op in events]
-    for name, column in columns.items():
-        if name != count_name and may_hold_answers(name.removeprefix(RESERVED)):
-            results = [known if cell is None else cell for known, cell in zip(results, column, strict=True)]
-    return results
-
-
-def _clear_implied_counts(counts: list[Any], events: Sequence[Op], results: Sequence[Any]) -> None:
-    """Clear each count of rows that only repeats its event, as 2 does for a scan that lists two rows."""
-    for position, (op, result) in enumerate(zip(events, results, strict=True)):
-        if op.type == "invoke":  # it has a count only as a copy, if one record gives both events
-            counts[position] = None
-            continue
-        if op.type != "ok" or op.f in CONTROLS:
-            implied = 0
-        elif STATEMENTS.get(op.f) == "r":
-            implied = 0 if result is None else 1
-        elif op.f == SCAN and isinstance(result, list | tuple | dict):
-            implied = len(result)
-        else:
-            continue
-        if counts[position] in (implied, -1):  # -1 is DB-API's count where there is none
-            counts[position] = None
-
-
-def _are_row_counts(name: str, values: Mapping[int, Any], events: Sequence[Op]) -> bool:
-    """Whether a field holds the number of rows that updates changed. `values` are by the position of the update."""
-    if re.fullmatch(_COUNT_NAME, leaf(name)):
-        return all(_is_possible_count(value, events[position]) for position, value in values.items())
-    if not may_hold_answers(name):  # it is no field for results either
-        return False
-    # A name such as "result" proves nothing. So both 0 and 1 must occur, and not merely repeat the written values.
-    if set(map(hashable, values.values())) != {0, 1}:
-        return False
-    return any(value != events[position].value for position, value in values.items())
-
-
-def _is_possible_count(number: Any, update: Op) -> bool:
-    """Whether an update can have changed so many rows. One key is at most one row."""
-    if update.key is None and STATEMENTS[update.f] == "delete":  # its bounds may still be in other fields
-        return type(number) is int and number >= 0
-    return number in (0, 1)

@@ -26,6 +26,7 @@ Rules
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Hashable, Mapping, Sequence
 from itertools import chain, count
@@ -33,7 +34,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, HistoryError, Op, OpType, is_transaction
+from splitbrain.checkers.history import (
+    DELETE_RANGE,
+    SCAN,
+    History,
+    HistoryError,
+    Op,
+    OpType,
+    collector_paused,
+    is_transaction,
+)
 from splitbrain.checkers.history.assumptions import (
     INVALID,
     Alternative,
@@ -45,10 +55,7 @@ from splitbrain.checkers.history.calls import Call, calls_of
 from splitbrain.checkers.history.origin import NO_FACTS, RowWrite, StatementFacts
 from splitbrain.checkers.history.scans import as_scans
 from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, ROLLBACK, STATEMENTS
-from splitbrain.checkers.interpret.fields import word
-from splitbrain.checkers.interpret.fields.vocabulary import (
-    outcome_of,
-)
+from splitbrain.checkers.interpret.names import word
 from splitbrain.checkers.interpret.row_changes import Statement
 from splitbrain.checkers.interpret.row_evidence import (
     LATE_COMMIT,
@@ -58,7 +65,8 @@ from splitbrain.checkers.interpret.row_evidence import (
 )
 from splitbrain.checkers.interpret.row_locks import register_events
 from splitbrain.checkers.interpret.statement_groups import Group, error_at, groups_of
-from splitbrain.checkers.interpret.statement_tags import Tag
+from splitbrain.checkers.interpret.statement_tags import Tag, tagged
+from splitbrain.checkers.interpret.words import outcome_of
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 
 #: ``--assume unlogged-commits`` puts this word into `History.ignored`.
@@ -67,6 +75,27 @@ UNLOGGED_COMMITS = "unlogged_commits"
 UNLOGGED_ROLLBACKS = "unlogged_rollbacks"
 GROUPED_NOTE = "statements were grouped into transactions, each cited by its first and its last index"
 _QUERIES = ("r", SCAN)  # the kinds of statements that only read
+
+
+@collector_paused()
+def with_transactions(history: History) -> History:
+    """Return the history with its statements grouped into transactions; itself if it has none.
+
+    Raises:
+        HistoryError: a statement cannot be part of a transaction.
+    """
+    parts = None if history.origin.ungrouped is not None else tagged(history)
+    if parts is None:
+        return history
+    grouping = Grouping(history.with_lines(parts[0]), parts[1])
+    grouped = grouping.history()
+    grouped.origin = dataclasses.replace(
+        history.origin,
+        ungrouped=history,
+        has_statements="txn" in grouped.client_fs(),
+        statement_facts=grouping.facts,
+    )
+    return grouped
 
 
 class _Processes:
@@ -115,8 +144,6 @@ class Grouping:
         #: The first call of the first transaction that was taken as failed only because it has no end.
         self._unfinished: Call | None = None
         self._deletes_return_counts = deletes_return_counts(self._calls, history.ignored)
-        #: The calls of each transaction, by the index of its first event and by that of its last.
-        self.members: dict[int, list[Call]] = {}
         self.facts = NO_FACTS
 
     def history(self) -> History:
@@ -137,7 +164,6 @@ class Grouping:
             statements = [evidence.without_unknowable_count(statement) for statement in recorded]
             first, last = group.calls[0], group.calls[-1]
             start, end = statements[0].start, statements[0].end
-            self.members[first.invoke.index] = self.members[last.complete.index] = group.calls
             process = processes.assign(group, start, end)
 
             # A statement that stands alone stays as it is, unless it shows whether its row was there.

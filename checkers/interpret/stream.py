@@ -1,233 +1,202 @@
 """Decodes the lines of a ``jsonl`` history one at a time, for `checkers.linear.online`.
 
-Rules of this module
-    1. A line has the same meaning as in a stored history. If that meaning depends on later lines, or on ones that were
-       discarded, the stream is rejected: for lines out of order, keys in values, and extra fields that could matter.
+A line has the same meaning as in a stored history. If that meaning may depend on other lines, the stream is rejected:
+for lines out of order, keys in values, and events that are not plain (`checkers.interpret.plain_events`).
 """
 
 from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import READS, AmbiguousHistoryError, HistoryError, Op
+from splitbrain.checkers.formats import jsonl, nesting
+from splitbrain.checkers.history import READS, WRITES, AmbiguousHistoryError, HistoryError, Op
 from splitbrain.checkers.history.assumptions import Assumption, field_options, on_annotation
-from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.history.values import number as parse_number
+from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.clients import may_be_client
-from splitbrain.checkers.interpret.conditional_writes import may_have_conditions
-from splitbrain.checkers.interpret.fields import FieldMapping, leaves, vocabulary
-from splitbrain.checkers.interpret.fields.extras import EXTRA_FIELDS_MAX
-from splitbrain.checkers.interpret.fields.unused_fields import could_matter
-from splitbrain.checkers.interpret.native import decode_line, extra_fields
-from splitbrain.checkers.interpret.order.times import NoTimeError, column_of, moments
+from splitbrain.checkers.interpret.layout import FIELDS_MAX, Cells, Layout, cells_of
+from splitbrain.checkers.interpret.names import word
+from splitbrain.checkers.interpret.options import FieldMapping
+from splitbrain.checkers.interpret.plain_events import layout_of, needs_rules, plain_event
+from splitbrain.checkers.interpret.times import NoTimeError, moments
+from splitbrain.checkers.interpret.words import OPERATIONS, is_outcome_word
 
 _OFFLINE = "check the history without --online"
+
+
+class _Line(jsonl.Line, frozen=True, gc=False, forbid_unknown_fields=True):
+    """A line with only splitbrain's own fields."""
+
+
+_decode_line = msgspec.json.Decoder(_Line, float_hook=parse_number).decode
 
 
 class LineReader:
     """Decodes the lines of one stream.
 
     Attributes:
-        unused: the names of the extra fields so far.
-        has_indexes: whether the lines so far have rising indexes.
+        has_header: whether the stream has splitbrain's header; the caller sets it.
     """
 
-    def __init__(self, source: str, mapping: FieldMapping) -> None:
-        self.source = source
-        self.mapping = mapping
+    def __init__(self, source: str, mapping: FieldMapping, *, is_in_order: bool = False) -> None:
+        self.source, self.mapping, self._is_in_order = source, mapping, is_in_order
         self.count = 0
-        self.unused: dict[str, None] = {}
-        self.has_indexes = True
-        #: For each extra field that may have a role: its value, and the number of lines that have this value.
-        self._unexplained: dict[str, tuple[Any, int]] = {}
-        # The numbers given to clients that have names: -1, -2, ...
-        self._numbers: dict[int | str, int] = {}
-        self._has_keys = False
+        self.has_header = False
+        self._layouts: dict[tuple[str, ...], Layout] = {}
+        #: The fields that are ignored so far. An unknown one has its value, which all lines must have.
+        self._annotations: dict[str, None] = {}
+        self._constants: dict[str, Any] | None = None
+        self._numbers: dict[int | str, int] = {}  # of the clients that have names: -1, -2, ...
         self._last_index: int | None = None
-        # Whether the latest index exceeds the one before, so that the indexes decide the order.
-        self._is_numbered = False
         self._last_time: Any = None
         self._completers: set[int | str] = set()  # the processes with a completion at that time
         #: Whether an invocation followed another process's completion at the same time.
         self._has_ties = False
-        #: A run is a stretch of lines whose times never go back; this is the number of the current one.
-        self._run = 0
-        #: For each field by which the lines may be grouped, the run in which each of its values first occurred.
-        self._first_runs: dict[str, dict[Any, int]] = {
-            name: {} for name in ("process", "f", "type", "node", "key")
-        }
 
     def read(self, number: int, line: bytes) -> tuple[Op, bool]:
-        """Return the operation on a line, and whether it has a ``time_ns``.
+        """Return the event on a line, and whether it has a ``time_ns``.
 
         Raises:
-            HistoryError: the line is no operation, or breaks rule 1.
+            HistoryError: the line is no event, or its meaning may depend on other lines.
         """
-        where = f"{self.source}: line {number}"
-        op, has_time = decode_line(line, number, self.source, self.count, self.mapping)
-        extras = extra_fields(line, self.mapping)
-        self._check_order(op, extras, where, has_index=b'"index"' in line.lower())
+        nesting.check_json_lines(line, self.source, number)
+        op, has_index, has_time, other_time = self._decode_usual(line) or self._decode(number, line)
         self.count += 1
+        if not self._is_in_order:
+            self._check_order(op, number, other_time, has_index=has_index)
         if type(op.process) is not int:
-            if op.process == "":
-                raise HistoryError(f"{where} has no process: give each line its process, or {_OFFLINE}")
             # A named process that is no client, such as the nemesis, keeps its name.
-            if op.process not in self._numbers and not self._is_named_client(op):
+            is_client = (
+                may_be_client(op)
+                and op.f in OPERATIONS
+                and str(op.process).lower() not in self.mapping.ignored
+            )
+            if op.process not in self._numbers and not is_client:
                 return op, has_time
             op = replace(op, process=self._numbers.setdefault(op.process, -1 - len(self._numbers)))
         if op.type == "invoke" and op.f in READS and op.key is None and isinstance(op.value, list):
             raise HistoryError(
-                f"{where} has a [key, value] pair as its value: put the key in a field named key, or {_OFFLINE}"
+                f"{self.source}: line {number} has a [key, value] pair as its value: put the key in a field named "
+                f"key, or {_OFFLINE}"
             )
-        if (
-            op.type == "invoke"
-            and op.f not in vocabulary.OPERATIONS
-            and may_have_conditions([op.f], (), self.mapping)
-        ):
-            raise AmbiguousHistoryError(f"{where} has the conditional write {op.f}: {_OFFLINE}")
-        self._has_keys = self._has_keys or op.key is not None
-        if op.type == "ok" and op.error and "error" not in self.mapping.ignored:
-            extras["error"] = op.error
-        self._check_extras(op, extras, where)
+        writes_null = (
+            op.type == "invoke" and op.f in WRITES and b'"value"' in line
+        )  # and does not just leave it out
+        if needs_rules(op, is_jepsen=self.has_header) and not writes_null:
+            raise self._ambiguity(number, f"has a {op.f} whose meaning may depend on other lines")
         return op, has_time
 
-    def _is_named_client(self, op: Op) -> bool:
-        is_ignored = str(op.process).lower() in self.mapping.ignored
-        return may_be_client(op) and op.f in vocabulary.OPERATIONS and not is_ignored
+    def _decode_usual(self, line: bytes) -> tuple[Op, bool, bool, None] | None:
+        """Decode a line as splitbrain writes it; None for any other."""
+        if (
+            self.mapping.sources
+            or self._constants
+            or not self.mapping.ignored.isdisjoint(_Line.__struct_fields__)
+        ):
+            return None
+        try:
+            one = _decode_line(line)
+        except jsonl.UNREADABLE:
+            return None
+        if type(one.process) is not int or not one.f.isalpha():
+            return None
+        self._constants = {}
+        index = self.count if one.index is None else one.index
+        rest = one.key, one.value, one.error, one.node, one.revision, one.final
+        op = Op(index, one.time_ns or 0, one.process, one.type, one.f, *rest)
+        return op, one.index is not None, one.time_ns is not None, None
 
-    def _check_order(self, op: Op, extras: dict[str, Any], where: str, *, has_index: bool) -> None:
-        """Reject a line whose index or time goes back, and note ties. The time is removed from `extras`."""
-        time = None
-        for name in extras:
-            if column_of(name) is not None:
-                time = extras.pop(name)
-                break
+    def _decode(self, number: int, line: bytes) -> tuple[Op, bool, bool, Any]:
+        """Return the event, whether it has an index and a ``time_ns``, and its time in any other field."""
+        cells = cells_of(jsonl.object_on(line, number, self.source), self.mapping)
+        is_answer = cells.get("type") == "ok" and word(cells.get("f")) in READS and cells.get("value") is None
+        if is_answer and "result" not in self.mapping.paths and not is_outcome_word(cells.get("result")):
+            cells["value"] = cells.pop("result", None)
+        paths = tuple(path for path, cell in cells.items() if cell is not None)
+        if paths not in self._layouts:
+            if len(self._layouts) == FIELDS_MAX:
+                self._layouts.clear()
+            self._layouts[paths] = layout_of(paths, self.mapping)
+        layout = self._layouts[paths]
+        op = plain_event(layout, cells, self.count)
+        if op is None:
+            raise self._ambiguity(number, "is no event with only splitbrain's own fields")
+        if type(op.process) is int or may_be_client(op):
+            self._check_other_fields(layout, cells, number)
+        row = layout.row(cells, number)
+        time, has_index = row.get("time"), row.get("index") is not None
+        if type(time) is int and layout.path("time") == "time_ns":
+            return replace(op, time_ns=time), has_index, True, None
+        return op, has_index, False, time
 
-        # Indexes must never go back. While they rise, they decide the order.
-        if has_index:
-            if self._last_index is not None:
-                if op.index < self._last_index:
-                    raise AmbiguousHistoryError(
-                        f"{where} has index {op.index}, but an earlier line has index {self._last_index}: "
-                        f"sort the lines by index, or {_OFFLINE}"
-                    )
-                self._is_numbered = op.index > self._last_index
-            if self.count > 0 and not self._is_numbered:
-                self.has_indexes = False
-            self._last_index = op.index
-        else:
-            self.has_indexes = False
-            self._last_index = None
-
-        # Times may go back only while the indexes decide; `check_times` later looks for joined logs.
-        if time is not None:
-            goes_back = self._last_time is not None and _is_before(time, self._last_time)
-            if has_index and op.process != "nemesis":
-                self._track_runs(op, starts_run=goes_back)
-            if goes_back and not self._is_numbered:
-                raise AmbiguousHistoryError(
-                    f"{where} has an earlier time than the line above it: sort the lines by time, or {_OFFLINE}"
+    def _check_other_fields(self, layout: Layout, cells: Cells, number: int) -> None:
+        """Reject an unknown field that is not the same on every line, and remember those that are ignored."""
+        if len(self._annotations) < FIELDS_MAX:
+            self._annotations |= dict.fromkeys((*layout.annotations, *layout.unknown))
+        if self.has_header:
+            return
+        unknown = {path: cells[path] for path in layout.unknown}
+        if self._constants is None:
+            self._constants = unknown
+        for path in {*unknown, *self._constants}:
+            if not same(unknown.get(path), self._constants.get(path)):
+                raise self._ambiguity(
+                    number,
+                    f"has the field {path}, which could change the verdict",
+                    field_options([f"ignore={path}"]),
                 )
 
+    def _ambiguity(self, number: int, observation: str, option: str = "") -> AmbiguousHistoryError:
+        remedy = f"{_OFFLINE}, or give {option}" if option else _OFFLINE
+        return AmbiguousHistoryError(f"{self.source}: line {number} {observation}: {remedy}")
+
+    def _check_order(self, op: Op, number: int, time: Any, *, has_index: bool) -> None:
+        """Reject a line whose index or time goes back, and note ties. `time` is not that of ``time_ns``."""
+        is_numbered = False
+        if has_index:
+            if self._last_index is not None and op.index < self._last_index:
+                raise self._ambiguity(
+                    number,
+                    f"has index {op.index}, but an earlier line has index {self._last_index}",
+                    "--order lines",
+                )
+            is_numbered = self._last_index is None or op.index > self._last_index
+            self._last_index = op.index
+        if time is None:
+            return
+        if self._last_time is not None and _is_before(time, self._last_time):
+            raise self._ambiguity(number, "has an earlier time than the line above it", "--order lines")
         # An invocation at the time of another process's completion is a tie: the two may be concurrent.
-        if time is None or time != self._last_time or self._is_numbered:
+        if time != self._last_time or is_numbered:
             self._completers.clear()
         if op.type == "invoke":
-            own_count = 1 if op.process in self._completers else 0
-            if len(self._completers) > own_count:
-                self._has_ties = True
+            self._has_ties |= bool(self._completers - {op.process})
         else:
             self._completers.add(op.process)
-        if time is not None:
-            self._last_time = time
+        self._last_time = time
 
-    def _track_runs(self, op: Op, *, starts_run: bool) -> None:
-        """Drop each field of `_first_runs` whose value on this line has also occurred in an earlier run."""
-        self._run += starts_run
-        for name, first_runs in list(self._first_runs.items()):
-            if first_runs.setdefault(freeze(getattr(op, name)), self._run) != self._run:
-                del self._first_runs[name]
-
-    def assumptions(self, *, is_in_order: bool) -> list[Assumption]:
-        """Return the guesses about the lines so far. `is_in_order` says that the user has confirmed their order."""
-        guesses = list(map(on_annotation, self.unused))
-        if self._has_ties and not is_in_order:
+    def assumptions(self) -> list[Assumption]:
+        """Return the assumptions about the lines so far."""
+        assumptions = list(map(on_annotation, self._annotations))
+        if self._has_ties:
             subject = "the order of events with equal times"
-            guesses.append(Assumption(subject, remedy="--order lines", chosen="was taken from the lines"))
-        return guesses
-
-    def check_times(self) -> None:
-        """Refuse any verdict if the times suggest logs that were joined or sorted, and then numbered.
-
-        Raises:
-            AmbiguousHistoryError: times go back, and each value of some field occurs in only one run of rising times.
-        """
-        if self._run and self._first_runs:
-            raise AmbiguousHistoryError(
-                f"{self.source}: the indexes rise, but the times go back as in joined logs: {_OFFLINE}, or give "
-                "--field ignore=time"
-            )
-
-    def _check_extras(self, op: Op, extras: dict[str, Any], where: str) -> None:
-        """Reject an extra field that could change the verdict, and remember the others as unused."""
-        for name, value in leaves(extras):
-            if value is None or name in self.mapping.ignored:
-                continue
-            if vocabulary.is_condition_name(name) and vocabulary.states_condition(name, value):
-                raise AmbiguousHistoryError(f"{where} has the condition {name}: {_OFFLINE}")
-            if could_matter(name, value, op):
-                raise AmbiguousHistoryError(
-                    f"{where} has the field {name} ({show(freeze(value), 30)}), which could change the verdict: "
-                    f"{_OFFLINE}, or give {field_options([f'ignore={name}'])}"
-                )
-            if len(self.unused) < EXTRA_FIELDS_MAX and (name != "result" or value != op.value):
-                self.unused[name] = None
-                if _may_have_role(name):
-                    first, count = self._unexplained.get(name, (value, 0))
-                    # Count the lines that have the field's first value; see `check_unused_fields`.
-                    self._unexplained[name] = first, count + (value == first)
-
-    def check_unused_fields(self) -> None:
-        """Refuse any verdict if an extra field may have a role. A field that is equal on all lines has none.
-
-        Raises:
-            AmbiguousHistoryError: there is such a field.
-        """
-        for name, (_, count) in self._unexplained.items():
-            if count < self.count:
-                raise AmbiguousHistoryError(
-                    f"{self.source}: the field {name} could change the verdict: {_OFFLINE}, or give "
-                    f"{field_options([f'ignore={name}'])}"
-                )
+            assumptions.append(Assumption(subject, remedy="--order lines", chosen="was taken from the lines"))
+        return assumptions
 
     def check_violation(self) -> None:
-        """Refuse a violation that equal times could explain, or an unused field as the key of the operations.
+        """Refuse a violation that equal times could explain.
 
         Raises:
-            AmbiguousHistoryError: there are such times, or such a field.
+            AmbiguousHistoryError: there are such times.
         """
         if self._has_ties:
             raise AmbiguousHistoryError(
                 f"{self.source}: the history is invalid in the order of its lines, but events with equal times may be "
-                f"concurrent: {_OFFLINE}, or give --field ignore=time"
+                f"concurrent: {_OFFLINE}, or give --order lines"
             )
-        names = [
-            name
-            for name in self.unused
-            if not vocabulary.is_annotation(name) and vocabulary.flag_outcome(name) is None
-        ]
-        if names and not self._has_keys:
-            raise AmbiguousHistoryError(
-                f"{self.source}: the history is invalid unless the field {names[0]} is the key of each "
-                f"operation: {_OFFLINE}, or give {field_options([f'ignore={names[0]}'])}"
-            )
-
-
-def _may_have_role(name: str) -> bool:
-    """Whether the judge may try a field as a time, an outcome, a result or a key. `could_matter` covers flags."""
-    is_harmless = vocabulary.is_annotation(name) or vocabulary.flag_outcome(name) is not None
-    return vocabulary.may_hold_times(name) or not is_harmless
 
 
 def _is_before(time: Any, other: Any) -> bool:

@@ -1,13 +1,13 @@
 """Reads histories from tables: CSV with a header, as spreadsheets, databases and pandas write it.
 
-A *record* is a row as a dict from column names to values. The *mapping* holds the user's ``--field`` options. A *span*
-is one record for a whole operation, with its call and return times.
+A *record* is a row as a dict from column names to values. The *mapping* holds the user's ``--field`` options.
 
 Rules of this module
     1. The separator is the one that splits the header into known field names. Lines above the header, empty rows and
        the repeated headers of concatenated tables are skipped.
     2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
     3. A last row without a newline is truncated if it has an open quote, or lacks cells as no other row does.
+    4. If two keys, or two values, have different texts and are the same number, the reader asks. ``1.0`` equals ``1``.
 """
 
 from __future__ import annotations
@@ -18,46 +18,58 @@ import itertools
 from collections.abc import Sequence
 from typing import Any
 
+from splitbrain.checkers.compiled.rows import BLANKED, COMPARED, COPIED
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.parsed import Parsed
 from splitbrain.checkers.formats.table import (
     NULL_WORDS,
+    ROUNDED,
     SEPARATORS,
     ends_in_cut_row,
     is_too_deep,
+    number_in,
     remove_digit_grouping,
     rows_of,
     value_of,
 )
 from splitbrain.checkers.formats.unpack import text_of
-from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.history.assumptions import CONVERT_ADVICE
-from splitbrain.checkers.interpret.event_lists import is_return, may_be_event_list
-from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.interpret.fields.field_table import VALUE_RETURNING
-from splitbrain.checkers.interpret.fields.span_fields import ARGUMENTS, NAMES, REQUESTS, find, name_field
-from splitbrain.checkers.interpret.records import FIELDS, TYPES, Record, field_of
-from splitbrain.checkers.interpret.spans import is_known, is_span
+from splitbrain.checkers.history import TYPES, HistoryError
+from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, assume_option
+from splitbrain.checkers.interpret.layout import TIME_ROLES
+from splitbrain.checkers.interpret.names import ANNOTATION, DATA_ROLES, field_of, role_of, word
+from splitbrain.checkers.interpret.options import NO_MAPPING, FieldMapping
+from splitbrain.checkers.interpret.words import CALLS, LOCKING, OBSERVING
 from splitbrain.checkers.verdict.words import counted
 
+#: The words of the assumptions that answer rule 4.
+EQUAL_NUMBERS, DISTINCT_TEXTS = "equal_numbers", "distinct_texts"
 _HEADER_LINES = 20  # the header is sought among so many lines
 _KNOWN_FIELDS_MIN = 3  # known fields in a header
+
+
+def _role(name: str, mapping: FieldMapping) -> str | None:
+    """Return the role of a column, as far as its name and the options show it."""
+    given = [source.role for source in mapping.sources if source.path == name]
+    if given:
+        return "result" if role_of(name) == "result" else given[0]
+    return ANNOTATION if name in mapping.ignored else role_of(name)
+
+
+def kinds_of(names: Sequence[str], mapping: FieldMapping) -> bytes:
+    """Return how `checkers.compiled.rows` is to treat each column."""
+    kinds = {ANNOTATION: BLANKED, **dict.fromkeys(DATA_ROLES, COMPARED)}
+    return bytes(kinds.get(_role(name, mapping) or "", COPIED) for name in names)
 
 
 def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] | None:
     """Return the header's line, counted from 0, and its separator; None if the text is no table of operations."""
     for place, line in enumerate(text.split("\n", _HEADER_LINES)[:_HEADER_LINES]):
         for separator in SEPARATORS:
-            roles = {source.path: source.role for source in mapping.sources}
-            names = [roles.get(name, name) for name in names_in(line, separator)]
-            known = FIELDS.intersection(names)
-            has_events = len(known) >= _KNOWN_FIELDS_MIN and "type" in known and bool(known & {"f", "value"})
-            # The header may be that of events, of calls and returns with IDs, or of spans.
-            if (
-                has_events
-                or may_be_event_list(names)
-                or (len(set(names)) > _KNOWN_FIELDS_MIN and is_span(dict.fromkeys(names, "")))
-            ):
+            roles = {_role(name, mapping) for name in names_in(line, separator)} - {None, ANNOTATION}
+            has_events = not roles.isdisjoint(("type", "kind")) and not roles.isdisjoint(
+                ("f", "value", "result")
+            )
+            if len(roles) >= _KNOWN_FIELDS_MIN and (has_events or len(roles.intersection(TIME_ROLES)) >= 2):
                 return place, separator
     return None
 
@@ -73,12 +85,11 @@ def missing_roles(text: str, mapping: FieldMapping) -> str:
     if not is_header or is_row(first) or len(names_in(rest.partition("\n")[0], separator)) != len(names):
         return ""
 
-    roles = {source.path: source.role for source in mapping.sources}
-    known = [roles.get(name, name) for name in names]
+    roles = {_role(name, mapping) for name in names}
     missing = []
-    if set(NAMES).isdisjoint(known):
+    if roles.isdisjoint(("f", "kind")):
         missing.append("the name of the operation (f)")
-    if "type" not in known and not is_span(dict.fromkeys(known, "")):
+    if "type" not in roles and len(roles.intersection(TIME_ROLES)) < 2:
         missing.append(
             "the times of its call and return (start and end), or else the type of each event (type)"
         )
@@ -93,7 +104,7 @@ def is_row(line: str) -> bool:
     """Whether the line may be a row of a table of operations: one of its cells is a type."""
     rows = (line.split(separator) for separator in SEPARATORS)
     return any(
-        len(row) >= _KNOWN_FIELDS_MIN and TYPES.keys() & {cell.strip(' ":') for cell in row} for row in rows
+        len(row) >= _KNOWN_FIELDS_MIN and any(cell.strip(' ":') in TYPES for cell in row) for row in rows
     )
 
 
@@ -142,9 +153,68 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     cells = [row for _, row in rows]
     if separator != ",":
         remove_digit_grouping(cells)
-    records = _records(names, cells, mapping)
+    roles = [_role(name, mapping) for name in names]
     numbers = [line for line, _ in rows]
-    return Parsed(records, "csv", lambda header_line: f"row {numbers[header_line]}", truncation=truncation)
+    columns = {role: [n for n, other in enumerate(roles) if other == role] for role in set(roles)}
+    for n in (n for role in ("call", "return", "time") for n in columns.get(role, ())):
+        _expect_whole_times(cells, n, numbers, source)
+    questions, texts = _same_numbers(cells, roles, mapping)
+    return Parsed(
+        _records(names, roles, cells, texts),
+        "csv",
+        lambda place: f"row {numbers[place]}",
+        truncation=truncation,
+        open_cell=None if truncation else open_cell(text, names, cells),
+        questions=questions,
+    )
+
+
+def open_cell(text: str, names: Sequence[str], rows: Sequence[Sequence[str]]) -> tuple[str, str] | None:
+    """Return `Parsed.open_cell` for a table that ends with this text, and with these rows."""
+    if not rows or len(rows[-1]) > len(names) or text[-1] in '\n\r"]}':
+        return None
+    return names[len(rows[-1]) - 1], rows[-1][-1].strip()
+
+
+def _expect_whole_times(
+    rows: Sequence[Sequence[str]], column: int, numbers: Sequence[int], source: str
+) -> None:
+    """Reject times that a spreadsheet has rounded."""
+    for row, number in zip(rows, numbers, strict=True):
+        if column < len(row) and "E+" in row[column] and ROUNDED.fullmatch(row[column].strip()):
+            raise HistoryError(
+                f"{source}: row {number} has the time {row[column].strip()}, whose other digits a spreadsheet has "
+                "dropped, so the times order nothing; check the original file, or export it with all digits"
+            )
+
+
+def _same_numbers(
+    rows: Sequence[Sequence[str]], roles: Sequence[str | None], mapping: FieldMapping
+) -> tuple[list[str], set[str]]:
+    """Apply rule 4. Return its questions, and the keys and values that stay text although they spell a number."""
+    questions, texts = [], set()
+    for kind, kind_roles in (("keys", {"key"}), ("values", DATA_ROLES - {"key"})):
+        columns = [n for n, role in enumerate(roles) if role in kind_roles]
+        cells = dict.fromkeys(row[n].strip() for row in rows for n in columns if n < len(row))
+        first_texts: dict[Any, str] = {}
+        for text in cells:
+            value, is_usual = number_in(text) or (None, True)
+            if not is_usual and DISTINCT_TEXTS in mapping.ignored:
+                texts.add(text)
+            elif value is not None and EQUAL_NUMBERS not in mapping.ignored:
+                first = first_texts.setdefault(value, text)
+                if first.removesuffix(".0") != text.removesuffix(".0"):
+                    questions.append(
+                        f"the {kind} {first[:40]} and {text[:40]} are the same number: give "
+                        f"{assume_option(DISTINCT_TEXTS)} if they differ, or {assume_option(EQUAL_NUMBERS)}"
+                    )
+                    break
+    if EQUAL_NUMBERS in mapping.ignored:  # JSON has no leading zeros
+        for row in rows:
+            for n, role in enumerate(roles[: len(row)]):
+                if role in DATA_ROLES and (spelled := number_in(row[n].strip())) is not None:
+                    row[n] = str(spelled[0])  # type: ignore[index]
+    return questions, texts
 
 
 def row_in_table(data: bytes, mapping: FieldMapping, place: int) -> str:
@@ -166,7 +236,7 @@ def _without_duplicates(
     unique = list(names)
     for column, name in enumerate(names):
         first_column = unique.index(name)
-        if first_column == column or not is_known(name):
+        if first_column == column or role_of(name) == ANNOTATION:
             continue
         # For each row: its number, its cell in the first column of this name, and its cell in the repeated one.
         cells = [
@@ -188,44 +258,30 @@ def _without_duplicates(
 
 
 def _records(
-    names: Sequence[str], rows: Sequence[Sequence[str]], mapping: FieldMapping = NO_MAPPING
+    names: Sequence[str], roles: Sequence[str | None], rows: Sequence[Sequence[str]], texts: set[str]
 ) -> list[dict[str, Any]]:
-    """Turn rows of cells into records, with null for the words of rule 2."""
-    records = [{name: value_of(cell) for name, cell in zip(names, row, strict=False)} for row in rows]
-    with_null_words = (record for record in records if any(map(_is_null_word, record.values())))
-    # Rule 2: the words for null that some operation writes, and that therefore stay text.
-    written = {
-        renamed["value"]
-        for renamed in map(mapping.renamed, with_null_words)
-        if _is_null_word(renamed.get("value")) and _writes_value(renamed)
-    }
-    for record in records:
-        for name, value in record.items():
-            if _is_null_word(value) and value not in written:
-                record[name] = None
-    return records
+    """Turn rows of cells into records, with null for the words of rule 2. The keys and values in `texts` stay text."""
+    written = set()  # the words for null that some operation writes, and that therefore stay text
+    for row in rows:
+        if not NULL_WORDS.isdisjoint(row):
+            by_role = {role: cell.strip() for role, cell in zip(roles, row, strict=False)}
+            kind = word(by_role.get("type", "invoke"))
+            is_invocation = kind in CALLS or "call" in by_role
+            if is_invocation and may_write(word(by_role.get("f", by_role.get("kind", kind)))):
+                written.add(by_role.get("argument") or by_role.get("value"))
+    nulls = NULL_WORDS - written
 
+    def value(cell: str, role: str | None) -> Any:
+        text = cell.strip()
+        if text in texts and role in DATA_ROLES:
+            return text
+        return None if text in nulls else value_of(text)
 
-def _is_null_word(value: Any) -> bool:
-    return isinstance(value, str) and value in NULL_WORDS
-
-
-def _writes_value(record: Record) -> bool:
-    """Whether the ``value`` of a record is the argument of an operation that may store it."""
-    is_invocation = field_of(str(record.get("type", "invoke"))) == "invoke" and not is_return(record)
-    is_argument = find(record, REQUESTS, ARGUMENTS)[0] == "value"
-    return is_invocation and is_argument and may_write(field_of(name_field(record)[1]))
+    return [
+        {name: value(cell, role) for name, role, cell in zip(names, roles, row, strict=False)} for row in rows
+    ]
 
 
 def may_write(f: str) -> bool:
     """Whether an operation may store its argument, so that a word for null in its place is a text."""
-    return f not in VALUE_RETURNING and f not in {
-        "select",
-        "scan",
-        "delete",
-        "cas",
-        "acquire",
-        "release",
-        "lock",
-        "unlock",
-    }
+    return f not in OBSERVING | LOCKING | {"contains", "delete", "cas"}

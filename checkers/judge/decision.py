@@ -1,11 +1,9 @@
 """The one judge of histories: `check`, runs, scenarios, live checks and shrinking all call `judge`.
 
-    read      history.origin.read(fields, order) -> History, with its assumptions
     select    select(request, history)           -> a Choice for each model and checker
     decide    decide(history, choices, request)  -> Judgement
 
-A verdict is given only if it does not depend on an assumption: `decide` tries the other meanings of what the history
-leaves open (`checkers.judge.doubts`).
+A verdict is given only if it does not depend on a meaning that the user has left open (`checkers.judge.doubts`).
 """
 
 from __future__ import annotations
@@ -13,7 +11,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -22,21 +19,26 @@ from splitbrain.checkers.budget import Budget, OverBudget, overtime
 from splitbrain.checkers.history import (
     CheckerCall,
     History,
-    HistoryError,
     refusal,
 )
-from splitbrain.checkers.history.assumptions import Alternative, Assumption, Doubt, notes_on, option_of
+from splitbrain.checkers.history.assumptions import (
+    Alternative,
+    Assumption,
+    Doubt,
+    field_options,
+    notes_on,
+    option_of,
+)
 from splitbrain.checkers.history.synonyms import empty_as_absent
 from splitbrain.checkers.history.values import show
-from splitbrain.checkers.interpret.fields import mapping_of
-from splitbrain.checkers.interpret.fields.unused_fields import EchoedResults, Expiry, Unexplained
 from splitbrain.checkers.interpret.in_memory import interpreted, with_declarations
-from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
-from splitbrain.checkers.interpret.statements import GROUPED_NOTE
+from splitbrain.checkers.interpret.options import mapping_of
+from splitbrain.checkers.interpret.statements import GROUPED_NOTE, with_transactions
 from splitbrain.checkers.judge.advice import advice_on, notes_on_missed_commits, notes_on_shared_revision
 from splitbrain.checkers.judge.choice import (
     Choice,
 )
+from splitbrain.checkers.judge.cut_line import doubts_on_cut
 from splitbrain.checkers.judge.doubts import Inquiry, Outcome, question
 from splitbrain.checkers.judge.errors import ErrorCounts, doubts_on_bare_failures, doubts_on_sentinels
 from splitbrain.checkers.judge.judgement import Judgement, limited_by_evidence
@@ -52,9 +54,8 @@ from splitbrain.checkers.judge.targets import (
     checks_revisions,
     is_user_code,
 )
-from splitbrain.checkers.judge.trials import Trial, require_certainty, settle
+from splitbrain.checkers.judge.trials import Trial, require_certainty
 from splitbrain.checkers.models import Model, Register
-from splitbrain.checkers.models.registers import REPORTING_KV
 from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
 from splitbrain.checkers.plugins.code_gate import named_by
 from splitbrain.checkers.plugins.own_code import is_place, made
@@ -132,19 +133,13 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
         # User code gets the events as they were recorded, and built-in checks get them interpreted.
         are_user_code = [is_user_code(target) for target in (model, *calls) if target is not None]
         has_user_code = any(are_user_code)
-        recorded = None
-        if has_user_code or not history.is_parsed:
-            recorded = _as_in_run(history)
-        if recorded is None:  # the reader of the file has interpreted them
-            history = as_recorded(history, model, request.budget)
-        else:
-            request = replace(request, recorded=recorded)
-            if has_user_code and all(are_user_code):
-                history = recorded
-            else:
-                history = interpreted(recorded)
-        if not has_user_code:
-            history = history.origin.with_conditions_as_cas(history)
+        is_recorded = not history.origin.is_interpreted and (has_user_code or not history.is_parsed)
+        if is_recorded:
+            request = replace(request, recorded=history)
+        if history.origin.is_interpreted:
+            history = as_recorded(history, model)
+        elif not has_user_code or not all(are_user_code):
+            history = interpreted(history)
 
         targets: list[str | Model | CheckerCall] = list(calls)
         target_model = request.model or request.header_model
@@ -158,7 +153,7 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
     judged = _with_unchecked(judged, history, request)
     if is_pass and detail != "verdict":
         judged = with_strength(judged, history)
-        if recorded is None and not calls:
+        if not is_recorded and not calls:
             judged = judged.noting(notes_on_shared_revision(history, judged.model))
     if is_pass and strict:
         guesses = [
@@ -174,13 +169,17 @@ def _with_statements(
     history: History, targets: Sequence[str | Model | CheckerCall], request: Request
 ) -> tuple[History, Judgement]:
     """Check the history with its statements grouped into transactions, unless a target takes them one by one."""
-    if not all(map(takes_transactions, targets)):
-        judged = _under_every_reading(history, request)
-        if not any(map(is_user_code, targets)):
-            _expect_same_as_transactions(history, judged, request)
-        return history, judged
-    grouped = history.origin.with_transactions(history)
-    judged = _under_every_reading(grouped, request)
+    field = history.origin.statement_field
+    grouped = history
+    if all(map(takes_transactions, targets)):
+        grouped = with_transactions(history)
+    elif field and with_transactions(history) is not history:
+        raise refusal(
+            history,
+            f'the field "{field}" describes statements of transactions, which this check takes one by one: give '
+            f"--model kv or an isolation level, or {field_options([f'ignore={field}'])}",
+        )
+    judged = _checked(grouped, request)
     if grouped is not history:
         judged = replace(judged, history=judged.history or grouped)
         if "txn" in grouped.client_fs():  # else the statements were only renamed
@@ -188,49 +187,10 @@ def _with_statements(
     return grouped, judged
 
 
-def _expect_same_as_transactions(history: History, judged: Judgement, request: Request) -> None:
-    """Ask about a field that groups the statements, if the transactions have the opposite verdict."""
-    if not (field := history.origin.transaction_field()):
-        return
-    trial = replace(request.brief(), model="kv", checkers=())
-    try:
-        grouped = history.origin.with_transactions(history)
-        other = (
-            "" if grouped is history else _validity(decide(grouped, select(trial, grouped), trial), grouped)
-        )
-    except HistoryError:  # its operations are no statements
-        return
-    if {other, own := _validity(judged, history)} == {"valid", "invalid"}:
-        raise refusal(
-            history,
-            f'the verdict depends on the field "{field}": it is {own} with --field ignore={shlex.quote(field)}, and '
-            f"{other} with --model kv, which takes the operations with the same {field} as one transaction",
-        )
-
-
-def _as_in_run(history: History) -> History | None:
-    """Return the events as a splitbrain run recorded them, from memory or its file; None for other programs' files."""
-    if not history.is_parsed:
-        return history
-    events = history.origin.recorded_events()
-    if events is None:
-        return None
-    recorded = history.with_lines(events)
-    recorded.assumptions = ()
-    recorded.origin = replace(recorded.origin, has_split_keys=False)
-    recorded.notes = tuple(note for note in history.notes if note is not KEYED)
-    return recorded
-
-
-def _under_every_reading(history: History, request: Request) -> Judgement:
-    """Check the history, and test the assumptions of its reader."""
+def _checked(history: History, request: Request) -> Judgement:
+    """Select the checks, run them, and add what the reader has ignored."""
     choices = select(request, history)
     judged = decide(history, choices, request)
-    if history.origin.has_split_keys and history.origin.is_readable and _has_crashed(judged):
-        # The model may unpack [key, value] itself.
-        whole = _reread(history, Alternative((WHOLE_VALUES,)))
-        if not _has_crashed(other := decide(whole, select(request, whole), request)):
-            history, judged = whole, other
     if not history.names_processes and _needs_processes(judged):
         raise refusal(
             history,
@@ -238,22 +198,11 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
             "field with --field process=FIELD",
         )
     guesses = [guess for guess in history.assumptions if not isinstance(guess, Doubt)]
-    assumptions = []
-    for assumption in (*guesses, *_doubts_on_violation(history, judged)):
-        if isinstance(assumption, EchoedResults) and choices[0].target != REPORTING_KV:
-            continue
-        is_settled = isinstance(assumption, Expiry) and choices[0].is_named
-        assumptions.append(msgspec.structs.replace(assumption, overturns=()) if is_settled else assumption)
-    trials = _settled(history, assumptions, judged, request)
     first, *others = judged.verdicts
-    unexplained = notes_on(one for one in history.assumptions if isinstance(one, Unexplained))
-    if unexplained and first.valid == "invalid":
-        warning = f"{unexplained[0]}; if that changes what an operation does, this violation may not be real"
-        judged = replace(judged, verdicts=[replace(first, evidence=(warning, *first.evidence)), *others])
     if first.valid == "invalid" and (warning := _warning_on_times(history, choices[0].target)):
-        first, *others = judged.verdicts
         judged = replace(judged, verdicts=[replace(first, evidence=(warning, *first.evidence)), *others])
-    return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(guesses))
+    trials = (*(Trial(guess, {}) for guess in guesses), *judged.trials)
+    return replace(judged, trials=trials).noting(notes_on(guesses))
 
 
 def _warning_on_times(history: History, model: object) -> str:
@@ -269,42 +218,6 @@ def _warning_on_times(history: History, model: object) -> str:
         f"the model reads times, and this history lasts only {span_ns} ns. Whole numbers without a unit count as "
         "nanoseconds; if yours have another unit, this violation may not be real (docs/own-model.md#expiry)"
     )
-
-
-def _doubts_on_violation(history: History, judged: Judgement) -> list[Assumption]:
-    """Return the assumptions that only a violation makes worth a search, such as that an unread cell is irrelevant."""
-    if _validity(judged, history) != "invalid":
-        return []
-    doubts = list(history.origin.doubts_on_violation(history))
-    indexes = {index for verdict in judged.verdicts if verdict.valid == "invalid" for index in verdict.proof}
-    if indexes and (doubt := history.origin.doubt_on_counterexample(indexes)):
-        doubts.append(doubt)
-    return doubts
-
-
-def _settled(
-    history: History,
-    assumptions: Sequence[Assumption],
-    judged: Judgement,
-    request: Request,
-    *,
-    makes_offers: bool = True,
-) -> tuple[Trial, ...]:
-    """Try the alternatives of the assumptions: other targets, or other ways to read the input."""
-    brief = request.brief()
-
-    def recheck(alternative: Alternative, *, is_anew: bool = False) -> str:
-        if alternative.target is not None:
-            return _validity(by_target(history, alternative.target, brief), history)
-        other = _reread(history, alternative, is_anew=is_anew)
-        other_judged = decide(other, select(brief, other), brief)
-        if is_anew:  # an option is offered only if no further field is then asked about
-            on_fields = [one for one in other.assumptions if one.field and one.alternatives]
-            _settled(other, on_fields, other_judged, request, makes_offers=False)
-        return _validity(other_judged, other)
-
-    as_command = partial(recheck, is_anew=True) if makes_offers else None
-    return settle(history, assumptions, _validity(judged, history), recheck, as_command)
 
 
 def _with_unchecked(judged: Judgement, history: History, request: Request) -> Judgement:
@@ -325,32 +238,14 @@ def _validity(judged: Judgement, history: History) -> str:
     return merge([limited_by_evidence(verdict, history) for verdict in judged.verdicts]).valid
 
 
-def _has_crashed(judged: Judgement) -> bool:
-    """Whether a user-defined model raised an exception before any algorithm could give a verdict."""
-    first = judged.verdicts[0]
-    return (
-        isinstance(judged.model, UserModel) and first.valid == "unknown" and first.algorithm in {"", "none"}
-    )
-
-
-def _reread(history: History, alternative: Alternative, *, is_anew: bool = False) -> History:
-    """Read the history again, with the ``--field`` and ``--order`` options of the alternative."""
-    if not history.origin.is_readable:  # it was pickled
-        raise refusal(history, "the history cannot be read again")
-    read = history.origin.read_anew if is_anew else history.origin.read
-    other = read(alternative.fields, alternative.order)
-    other.initial, other.truncated = history.initial, history.truncated
-    other.ignored |= history.ignored
-    return other
-
-
 def _declared(history: History, fields: Sequence[str], target: object) -> History:
     """Return the same events under further declarations: ``assume=``, ``absent=`` and ``mismatch=``."""
     if not fields:
         return history
-    if history.origin.is_readable and any(isinstance(one, Doubt) for one in history.assumptions):
-        return _reread(history, Alternative(tuple(fields)))  # its statements are grouped anew
-    return with_declarations(history, mapping_of(fields, terms_of(target)))
+    mapping, statements = mapping_of(fields, terms_of(target)), history.origin.ungrouped
+    if statements is None:
+        return with_declarations(history, mapping)
+    return with_transactions(with_declarations(statements, mapping))
 
 
 def decide(history: History, choices: Sequence[Choice], request: Request) -> Judgement:
@@ -393,6 +288,7 @@ def _doubts(history: History, judged: Judgement, request: Request) -> Iterator[D
             yield from errors.doubts_on_lost_results()
             yield from doubts_on_bare_failures(history)
         return
+    yield from doubts_on_cut(history, judged.verdicts[0])
     # The events of splitbrain and of Jepsen have null for an absent value, and a user's model has its own ideas.
     defines_null = history.bare_mismatch or history.model or history.checkers or not history.is_parsed
     if (history.origin.has_whole_operations or not defines_null) and terms_of(judged.model) is None:
@@ -423,6 +319,10 @@ def _with_doubts_tested(
         other = _declared(history, meaning.fields, trial_choice.target)
         if meaning.target is not None:
             other = _as_checked(other, choice)
+        if meaning.order == "time":
+            other = other.with_lines(sorted(other.lines, key=lambda op: op.time_ns))
+            other.timed = True
+            other.assumptions = tuple(one for one in other.assumptions if not _is_about_order(one))
         if meaning.rewrite is not None:
             other = meaning.rewrite(other)
         trial = _decide_one(other, trial_choice, trial_request)
@@ -445,6 +345,10 @@ def _with_doubts_tested(
     }
     judged = replace(judged, trials=(*trials, *inquiry.settled.values()), unchecked=unchecked)
     return judged.noting(notes_on(guesses.values())), list(inquiry.unsettled.values())
+
+
+def _is_about_order(assumption: Assumption) -> bool:
+    return any(alternative.order for alternative in assumption.alternatives)
 
 
 def _as_checked(history: History, choice: Choice) -> History:

@@ -33,7 +33,7 @@ from splitbrain.checkers.history.assumptions import (
 from splitbrain.checkers.history.summaries import distinct_values, event_counts
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, LOOKUPS, REMOVALS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
-from splitbrain.checkers.interpret.fields.vocabulary import hints_at, outcome_of, rules_out
+from splitbrain.checkers.interpret.words import hints_at, outcome_of, rules_out
 from splitbrain.checkers.judge.program_errors import is_decoding_error, is_program_error, wording_of
 from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR, Unchecked

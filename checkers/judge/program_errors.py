@@ -13,8 +13,8 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from splitbrain.checkers.interpret.fields.errors import DECLARED
-from splitbrain.checkers.interpret.fields.vocabulary import hints_at
+from splitbrain.checkers.interpret.meanings import DECLARED
+from splitbrain.checkers.interpret.words import hints_at
 
 #: Names of the exceptions of decoders, anywhere in the text, since a future or a worker process wraps them.
 _DECODER_TYPES = (

@@ -23,14 +23,8 @@ from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.history.summaries import Answer, answers_of, own_results
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import FALSE, TRUE, same
-from splitbrain.checkers.interpret.fields import leaves
-from splitbrain.checkers.interpret.fields.vocabulary import (
-    flag_outcome,
-    is_acknowledgment,
-    is_error_name,
-    is_update_result_name,
-    outcome_of,
-)
+from splitbrain.checkers.interpret.names import field_of, role_of, spelling
+from splitbrain.checkers.interpret.words import is_acknowledgment, is_update_result_name, outcome_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import NO_RESULT, REPORTING_KV
 from splitbrain.checkers.models.versioned import PUT
@@ -67,8 +61,8 @@ def acknowledges(result: Any) -> bool:
     if not isinstance(result, dict):
         return is_acknowledgment(result)
     return all(
-        flag_outcome(name) == "ok" if value is True else value is None or is_acknowledgment(value)
-        for name, value in leaves(result)
+        _is_success_flag(name) if value is True else value is None or is_acknowledgment(value)
+        for name, value in _fields_of(result).items()
     )
 
 
@@ -253,13 +247,24 @@ def with_unwrapped_results(history: History, wanted: Collection[str]) -> History
 
 
 def _fields_of(result: Any) -> dict[str, Any]:
-    return dict(leaves(result)) if isinstance(result, dict) else {}
+    """Return the members of a result that is a map by their paths, to a depth of two."""
+    fields: dict[str, Any] = {}
+    for name, value in result.items() if isinstance(result, dict) else ():
+        if isinstance(value, dict):
+            fields |= {f"{field_of(name)}.{field_of(inner)}": member for inner, member in value.items()}
+        else:
+            fields[field_of(name)] = value
+    return fields
+
+
+def _is_success_flag(name: str) -> bool:
+    return spelling(name) == "swapped" or outcome_of(spelling(name)) == "ok"
 
 
 def _holds_result(f: str, name: str, value: Any) -> bool:
     """Whether this field of the map that an update returns says what the update found."""
     if f == "cas":
-        return isinstance(value, bool) and flag_outcome(name) == "ok"
+        return isinstance(value, bool) and _is_success_flag(name)
     is_counter = f == "add" and type(value) is int and name in _COUNTER_NAMES
     return is_counter or (value is not None and is_update_result_name(name))
 
@@ -267,8 +272,8 @@ def _holds_result(f: str, name: str, value: Any) -> bool:
 def _reports_failure(result: Any) -> bool:
     """Whether a result is a map with an error, or with a flag of success that is false."""
     return any(
-        (value is False and flag_outcome(name) == "ok")
-        or (is_error_name(name) and value and outcome_of(value) != "ok")
+        (value is False and _is_success_flag(name))
+        or (role_of(spelling(name)) == "error" and value and outcome_of(value) != "ok")
         for name, value in _fields_of(result).items()
     )
 

@@ -1,15 +1,15 @@
 """Judges a history line by line, in bounded memory.
 
-The judge of a whole history (`checkers.judge.decision`) tests each guess about a file by checking the file again under
-the other readings. A stream cannot be read twice, so this module only records a *doubt* for each line that could have
-another reading. If a doubt could overturn the verdict, it raises `AmbiguousHistoryError`. The command then passes a
+The judge of a whole history (`checkers.judge.decision`) checks its events again under each meaning that the user has
+not ruled out. A stream keeps no events, so this module only records a *doubt* for each line that could have
+another meaning. If a doubt could overturn the verdict, it raises `AmbiguousHistoryError`. The command then passes a
 file to that judge, and rejects a pipe.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -31,8 +31,8 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.history.assumptions import Assumption, assume_option, notes_on
 from splitbrain.checkers.history.values import freeze, same, show
-from splitbrain.checkers.interpret.fields import NO_MAPPING
-from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
+from splitbrain.checkers.interpret.meanings import with_stated_meanings
+from splitbrain.checkers.interpret.options import NO_MAPPING
 from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.judge.errors import SENTINELS, ErrorCounts, is_null_word
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED, no_read_succeeded
@@ -50,8 +50,6 @@ from splitbrain.checkers.verdict.strength import ReadCounts
 _HELD_MAX = 1_000
 #: The model that the judge chooses for reads and writes in JSON lines.
 _DEFAULT_MODEL = "etcd-register"
-#: Reads of values that no line has written yet are sought among so many lines at the start.
-_UNWRITTEN_LINES_MAX = 4_000
 _REGISTER_FS = READS | WRITES | {"cas"}
 #: The roles of ``--field`` that can be applied to one line at a time.
 _ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
@@ -77,7 +75,7 @@ def check_stream(
         initial: the initial value of every key.
         fields: as for `checkers.read_history`, without the roles that need all lines.
         is_finite: whether the lines end. If so, the rest is read after a violation, since it may raise a doubt.
-        is_in_order: whether the user gave ``--order lines``, which confirms that the lines are not several joined logs.
+        is_in_order: whether the user gave ``--order lines``, so that indexes and times do not matter.
         strict: whether a pass with unchecked data or an assumption is an error.
 
     Raises:
@@ -89,7 +87,7 @@ def check_stream(
     role = next((mapped.role for mapped in mapping.sources if mapped.role not in _ROLES), None)
     if role is not None:
         raise HistoryError(f"--field {role} needs the whole history: remove --online")
-    stream = _Stream(source, model, initial, LineReader(source, mapping))
+    stream = _Stream(source, model, initial, LineReader(source, mapping, is_in_order=is_in_order))
     for number, line in enumerate(lines, 1):
         try:
             stream.take(number, line)
@@ -99,13 +97,9 @@ def check_stream(
             raise
         if stream.has_stopped and not is_finite:
             break
-    # A read of an unwritten value is a real violation only if the lines are one log.
-    is_one_log = is_in_order or (stream.reader.has_indexes and (is_finite or stream.has_header))
-    if stream.unwritten_read and not is_one_log:
-        stream.doubts.setdefault("invalid", stream.unwritten_read)
     verdict = stream.verdict()
     if strict and verdict.valid == "valid":
-        assumptions = [*stream.assumptions.values(), *stream.reader.assumptions(is_in_order=is_in_order)]
+        assumptions = [*stream.assumptions.values(), *stream.reader.assumptions()]
         trials = [Trial(assumption, {}) for assumption in assumptions]
         require_certainty(History((), source=source), verdict.unchecked, trials)
     return verdict
@@ -122,8 +116,6 @@ class _Stream:
         running: the pending invocation of each process.
         doubts: for a verdict, the message about the first line that could overturn it.
         has_tried_read, has_read: whether a read was tried, and whether one succeeded, since the first write.
-        written: the key and value of each write in the first `_UNWRITTEN_LINES_MAX` lines.
-        unwritten_read: the message about the first read there of a value that no earlier line writes.
         checks_revisions: whether the header names the checker ``revisions``, and the user named no model.
         acknowledgments: for each name of a write, whether it has returned null, and whether a word such as "OK".
         assumptions: by topic, the first guess that cannot change the verdict.
@@ -144,8 +136,6 @@ class _Stream:
     doubts: dict[str, str] = field(default_factory=dict)
     has_tried_read: bool = False
     has_read: bool = False
-    written: set[tuple[Hashable, Hashable]] = field(default_factory=set)
-    unwritten_read: str = ""
     checks_revisions: bool = False
     acknowledgments: set[tuple[str, bool]] = field(default_factory=set)
     errors: ErrorCounts = field(default_factory=ErrorCounts)
@@ -165,7 +155,7 @@ class _Stream:
             line = self._take_header(line)
         if not line.strip():
             return
-        if is_cut(line):
+        if not line.endswith(b"\n") and is_cut(line):
             raise HistoryError(
                 f"{self.source}: line {number} is truncated; run without --online to check the lines before it"
             )
@@ -179,7 +169,6 @@ class _Stream:
             self._pair(op, number)
             if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
                 op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
-            self._note_unwritten_read(op, number)
             self._count_read(op, number)
         if self.check is not None:
             # Earlier lines had times, and this one has none.
@@ -197,7 +186,7 @@ class _Stream:
     def _take_header(self, line: bytes) -> bytes:
         """Apply the first line if it is a header, and return what remains of it."""
         header, rest, first_event_line = split_header(line, self.source)
-        self.has_header = first_event_line > 1
+        self.has_header = self.reader.has_header = first_event_line > 1
         self.reader.mapping = self.reader.mapping.with_header(header.fields, self.source)
         if header.others:
             self.assumptions["header"] = Assumption(f'the field "{header.others[0]}" of the header')
@@ -216,20 +205,6 @@ class _Stream:
                 "registers: remove --online"
             )
         self.checks_revisions = bool(names)
-
-    def _note_unwritten_read(self, op: Op, number: int) -> None:
-        """Note a read of a value that no earlier line writes. If logs were joined, a later log may write it."""
-        if number > _UNWRITTEN_LINES_MAX or self.unwritten_read:
-            return
-        if op.type == "invoke" and op.f in WRITES:
-            self.written.add((freeze(op.key), freeze(op.value)))
-        elif op.type == "ok" and op.f in READS and op.value is not None:
-            value = freeze(op.value)
-            if (freeze(op.key), value) not in self.written and not same(op.value, self.initial):
-                self.unwritten_read = (
-                    f"{self.source}: line {number} reads {show(value, 30)}, which no earlier line writes, so the lines "
-                    "may be several logs: check the history without --online, or give --order lines if they are one"
-                )
 
     def _count_read(self, op: Op, number: int) -> None:
         """Count the reads that saw a write, and doubt those of null that the model excuses."""
@@ -366,12 +341,7 @@ class _Stream:
         if verdict.valid == "invalid":
             self._require_register()
             self.reader.check_violation()
-        if verdict.valid != "unknown":
-            self.reader.check_times()
-            self.reader.check_unused_fields()
-        verdict = replace(
-            self._with_strength(verdict), notes=notes_on(self.reader.assumptions(is_in_order=True))
-        )
+        verdict = replace(self._with_strength(verdict), notes=notes_on(self.reader.assumptions()))
         verdict = verdict.with_unchecked(tuple(self.errors.parts(verdict.model)))
         if verdict.valid != "invalid":
             verdict = replace(verdict, notes=(*verdict.notes, *self.errors.notes()))

@@ -7,7 +7,7 @@ log that another program wrote:
     fetch_blob, store_blob    rename them to get and put with --field
     fetch_blob, swap_blob     write a converter, or complete the skeleton of a model
 
-A renaming is proposed only for names that plainly mean get, put or delete, and only after the file was read with it.
+A renaming is proposed only for names that plainly mean get, put or delete.
 Any other name may stand for a condition or a result that a renaming would drop.
 """
 
@@ -18,9 +18,9 @@ import re
 from collections.abc import Collection
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.assumptions import EITHER, explained_field_options
+from splitbrain.checkers.history.assumptions import explained_field_options
 from splitbrain.checkers.history.values import freeze, show
-from splitbrain.checkers.interpret.fields import word
+from splitbrain.checkers.interpret.names import word
 
 _NOUN = "(?:_?(?:object|blob|item|key|value|row|record|entry|document))?"
 #: For each usual name, a pattern for the names that plainly mean it: a verb, perhaps with a noun.
@@ -29,8 +29,6 @@ _PLAIN_NAMES = {
     "put": f"(?:put|set|write|store|upsert){_NOUN}",
     "delete": f"(?:delete|del|remove){_NOUN}",
 }
-#: Longer histories are not read again for the sake of advice.
-_REREAD_LINES_MAX = 200_000
 #: The limits of a skeleton: its branches, and the length of each key and argument that it quotes.
 _BRANCHES_MAX, _EXAMPLE_CHARS = 12, 30
 
@@ -60,22 +58,14 @@ def _renaming(history: History, kv_names: Collection[str]) -> str | None:
         for usual, pattern in _PLAIN_NAMES.items():
             if re.fullmatch(pattern, word(f)):  # `word` spells "Fetch-Blob" as "fetch_blob"
                 usual_names[f] = usual
-    if not usual_names or len(history) > _REREAD_LINES_MAX:
+    if (
+        not usual_names
+        or not history.origin.name_field
+        or not history.client_fs() <= {*kv_names, *usual_names}
+    ):
         return None
-
-    # Try the advice before giving it: read the file again with these names. That gives None if no option does it.
-    reread = history.origin.read_renamed(usual_names)
-    if reread is None:
-        return None
-    field_option, renamed = reread
-    # The reader lists its guesses, such as that a leftover field "if_match" does not matter. If one could overturn
-    # both "valid" and "invalid", and has no alternative to test, the user would get no verdict from this advice.
-    for assumption in renamed.assumptions:
-        if assumption.overturns == EITHER and not assumption.alternatives:
-            return None
-    if not renamed.client_fs().issubset(kv_names):
-        return None
-    return field_option
+    pairs = (f"{word(name)}={usual}" for name, usual in usual_names.items())
+    return f"f={history.origin.name_field}:{','.join(pairs)}"
 
 
 def model_skeleton(history: History) -> str:

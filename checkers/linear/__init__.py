@@ -108,9 +108,7 @@ def check_linearizable(
     model = _model_of(model, history)
     # For transactions, fill in writes that only the invocation records. For a user's model, undo the translations that
     # the file reader made for the built-in models.
-    history = (
-        with_invoked_writes(history) if type(model) is MultiRegister else as_recorded(history, model, budget)
-    )
+    history = with_invoked_writes(history) if type(model) is MultiRegister else as_recorded(history, model)
     history, model = as_register(history, model)  # a plain register is checked fastest, if one is equivalent
     budget = (budget or Budget()).started()
     # A report from etcd's own robustness tests has a checker of its own.

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import PurePath
 
-from splitbrain.checkers.interpret.fields.errors import DECLARED
+from splitbrain.checkers.interpret.meanings import DECLARED
 from splitbrain.checkers.judge.program_errors import (
     is_outage,
     is_program_error,

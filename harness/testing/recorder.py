@@ -23,10 +23,10 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
 from splitbrain.checkers.check import call_of, check
 from splitbrain.checkers.history import READS, SCAN, OpType, is_transaction
-from splitbrain.checkers.history.synonyms import BEGIN, COMMIT
-from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
+from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, LOOKUPS
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.interpret.row_evidence import LATE_COMMIT
+from splitbrain.checkers.interpret.statements import with_transactions
 from splitbrain.checkers.judge.decision import loaded
 from splitbrain.checkers.judge.selection import TRANSACTION_CHECKERS
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
@@ -296,7 +296,7 @@ class Recorder:
         model = loaded(self._model)
         history = self.history()
         if verdict.checker in TRANSACTION_CHECKERS:
-            history = history.origin.with_transactions(history)
+            history = with_transactions(history)
         source = source_of(self.path, history, verdict, model=None if isinstance(model, str) else model)
         return page.write(source, self.path.with_suffix(".report.html"))
 

@@ -12,7 +12,7 @@ from splitbrain.checkers import Budget
 from splitbrain.checkers.formats import stores, unpack
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.interpret.detection import FORMATS
-from splitbrain.checkers.interpret.fields import EXTRA_ROLES, LAYOUT_ROLES
+from splitbrain.checkers.interpret.options import ROLES
 from splitbrain.checkers.interpret.order import ORDERS
 from splitbrain.checkers.linear import ALGORITHMS
 from splitbrain.checkers.models import MODELS
@@ -146,7 +146,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
         "To skip a field, pass ignore=FIELD. To say what an error means, pass absent=TEXT or mismatch=TEXT. "
-        f"ROLE is one of {', '.join(sorted((*LAYOUT_ROLES, *EXTRA_ROLES)))}; docs/other-formats.md defines each role",
+        f"ROLE is one of {', '.join(sorted(ROLES))}; docs/other-formats.md defines each role",
     )
     add_assume_flag(parser, "field")
     add(

@@ -21,9 +21,9 @@ from splitbrain.checkers.check import call_of, read_within
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.history.values import show
-from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.interpret.files import piped_text_of, read_files
 from splitbrain.checkers.interpret.joining import read_joined
+from splitbrain.checkers.interpret.options import mapping_of
 from splitbrain.checkers.judge.decision import judge, loaded
 from splitbrain.checkers.judge.judgement import Judgement, lacks_real_time
 from splitbrain.checkers.judge.targets import SEQUENTIAL

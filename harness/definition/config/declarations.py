@@ -10,12 +10,12 @@ from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.harness.errors import ConfigError
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.interpret.fields import FieldMapping
+    from splitbrain.checkers.interpret.options import FieldMapping
 
 
 def declared_mapping(fields: Sequence[str]) -> FieldMapping:
     """Parse the declarations, or raise `ConfigError`."""
-    from splitbrain.checkers.interpret.fields import mapping_of  # noqa: PLC0415 - most runs declare nothing
+    from splitbrain.checkers.interpret.options import mapping_of  # noqa: PLC0415 - most runs declare nothing
 
     try:
         mapping = mapping_of(fields)
@@ -34,6 +34,6 @@ def declared_meanings(fields: Sequence[str]) -> Callable[[Sequence[Op]], Sequenc
     """Return a function that turns declared errors into answers. A run records them so, for all its checks alike."""
     if not fields:
         return lambda ops: ops
-    from splitbrain.checkers.interpret.fields.errors import with_stated_meanings  # noqa: PLC0415
+    from splitbrain.checkers.interpret.meanings import with_stated_meanings  # noqa: PLC0415
 
     return partial(with_stated_meanings, mapping=declared_mapping(fields))

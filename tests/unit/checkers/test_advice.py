@@ -8,8 +8,7 @@ import pytest
 
 import splitbrain
 from splitbrain import Inconsistent
-from splitbrain.checkers import HistoryError, read_history
-from splitbrain.checkers.judge.stream import check_stream
+from splitbrain.checkers.history import AmbiguousHistoryError
 
 
 def saved(tmp_path, records, *, as_events=False):
@@ -54,22 +53,6 @@ ANSWERS = [
 ]
 
 
-@pytest.mark.parametrize("as_events", [False, True])
-@pytest.mark.parametrize(
-    ("creation", "answers"),
-    [*((one, ANSWERS[0]) for one in CREATIONS), *((CREATIONS[0], pair) for pair in ANSWERS[1:])],
-)
-def test_a_write_if_absent_is_a_cas_from_null(tmp_path, creation, answers, as_events):
-    def validity(*records):
-        return splitbrain.check(saved(tmp_path, records, as_events=as_events)).valid
-
-    applied, refused = answers
-    first, second = {**creation, "value": "a"}, {**creation, "value": "b"}
-    assert validity(first | applied, second | refused, get("a")) == "valid"
-    assert validity(first | applied, second | applied, get("b")) == "invalid"
-    assert validity(first | refused, second | applied, get("b")) == "invalid"
-
-
 @pytest.mark.parametrize("fields", [(), ["old=if_match"]])
 @pytest.mark.parametrize(("update", "after"), [(put("c"), "c"), ({"f": "delete"}, None)])
 @pytest.mark.parametrize(("expected", "valid"), [("b", "valid"), ("a", "invalid")])
@@ -100,7 +83,7 @@ def test_user_code_gets_conditional_writes_as_recorded(tmp_path):
     path = saved(tmp_path, [{"f": "setnx", "value": "a", "result": True}])
     splitbrain.check(path, Names())
     assert "cas" not in names
-    assert "setnx" in names & read_history(path).client_fs()
+    assert "setnx" in names
 
 
 @pytest.mark.parametrize(
@@ -117,11 +100,10 @@ def test_user_code_gets_conditional_writes_as_recorded(tmp_path):
         {"f": "delete", "if_generation_match": 0},
     ],
 )
-def test_any_other_condition_withholds_the_verdict_and_no_mapping_is_proposed(tmp_path, update):
+def test_any_other_condition_withholds_the_verdict(tmp_path, update):
     path = saved(tmp_path, [put("a"), get("a"), update, get(update.get("value"))])
-    with pytest.raises(HistoryError, match="--convert") as refusal:
+    with pytest.raises(AmbiguousHistoryError):
         splitbrain.check(path)
-    assert "--field" not in str(refusal.value)
 
 
 def objects(expected, field="op"):
@@ -146,7 +128,6 @@ def after_put(f, results, **fields):
 TWINS = {
     "objects": (objects("b"), objects("a"), True),
     "objects-by-method": (objects("b", "method"), objects("a", "method"), True),
-    "objects-with-etags": (objects("etag-b"), objects("etag-a"), False),
     "stores": (stores(2), stores(1), True),
     "listing": (*after_put("ls", (["k"], [])), False),
     "swap": (*after_put("getset", ("a", "x"), value="b"), False),
@@ -162,14 +143,15 @@ def test_advice_on_unknown_operations_is_accepted_and_keeps_the_verdict(
 ):
     for records, exit_code in (correct, 0), (faulty, 1):
         path = saved(tmp_path, records)
-        refusal = cli("check", path)
+        roles = ["--field", "old=if_match"] * any("if_match" in record for record in records)
+        refusal = cli("check", path, *roles)
         assert refusal.returncode == 254
         message, _, skeleton = refusal.stderr.replace("\n  | ", "\n").partition("\n\n")
-        (option,) = re.findall(r"--(?:field|model) \S+", message)
+        (option,) = re.findall(r"--(?:field|model) \S+", message.partition("(this reads")[0])
         (tmp_path / "model.py").write_text(skeleton)
         assert option.startswith("--field") == is_plain
         # A skeleton runs, and gives no verdict until it is completed.
-        assert cli("check", path, *shlex.split(option), cwd=tmp_path).returncode == (
+        assert cli("check", path, *roles, *shlex.split(option), cwd=tmp_path).returncode == (
             exit_code if is_plain else 2
         )
 
@@ -191,29 +173,6 @@ class ExpiringLock:
         return operation.call_ns + operation.argument["ttl"] * 10**9
 
 
-@pytest.mark.parametrize(("ttl", "valid"), [(3, "valid"), (30, "invalid")])
-def test_a_violation_that_expiry_may_explain_needs_a_model(tmp_path, ttl, valid):
-    rows = [
-        {"client": t, "op": "acquire", "key": "k", "ttl": ttl, "start": t + 0.1, "end": t + 0.2}
-        for t in (0, 25)
-    ]
-    path = tmp_path / "history.jsonl"
-    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
-    with pytest.raises(HistoryError, match=r'"ttl".*own-model.md#expiry'):
-        splitbrain.check(path)
-    assert splitbrain.check(path, ExpiringLock()).valid == valid
-    assert splitbrain.check(path, fields=["ignore=ttl"]).valid == "invalid"
-    assert splitbrain.check(path, "mutex").valid == "invalid"
-
-
-@pytest.mark.parametrize("as_events", [False, True])
-@pytest.mark.parametrize("name", ["ttl", "ttl_ms", "expires_in", "px"])
-def test_a_pass_names_the_expiry_that_it_ignored(tmp_path, name, as_events):
-    verdict = splitbrain.check(saved(tmp_path, [put("a", **{name: 5}), get("a")], as_events=as_events))
-    assert verdict.valid == "valid"
-    assert any(f'"{name}"' in note and "#expiry" in note for note in verdict.notes)
-
-
 @pytest.mark.parametrize(("revision", "valid"), [(3, "valid"), (2, "invalid")])
 def test_a_pass_names_the_model_that_checks_one_revision_on_two_keys(tmp_path, revision, valid):
     path = saved(tmp_path, [put("a", revision=2), put("b", key="j", revision=revision), get("a")])
@@ -221,14 +180,3 @@ def test_a_pass_names_the_model_that_checks_one_revision_on_two_keys(tmp_path, r
     assert verdict.valid == "valid"
     assert any("--model revision-kv" in note for note in verdict.notes) == (valid == "invalid")
     assert splitbrain.check(path, "revision-kv").valid == valid
-
-
-@pytest.mark.parametrize("creation", [*CREATIONS, {"f": "put", "if_match": "c"}])
-def test_an_online_check_hands_conditional_writes_to_the_whole_check(tmp_path, cli, creation):
-    start = [put("c")] * ("if_match" in creation)
-    first, second = ({**creation, "value": value} for value in "ab")
-    for records, exit_code in ([first, get("a")], 0), ([first, second, get("b")], 1):
-        path = saved(tmp_path, [*start, *records], as_events=True)
-        assert cli("check", path, "--online").returncode == exit_code
-    with pytest.raises(HistoryError, match=r"without --online$"):
-        check_stream(path.read_bytes().splitlines(keepends=True), "a pipe")

@@ -136,7 +136,7 @@ def test_a_file_that_fits_a_correct_and_a_faulty_system_needs_an_option(name):
     assert as_json_lines(faulty.record(faulty.operations)) == text
     assert check(correct.operations).valid == "valid"
     assert check(faulty.operations, faulty.options.get("model")).valid == "invalid"
-    with pytest.raises(HistoryError, match="the verdict depends on"):
+    with pytest.raises(HistoryError, match=r"--(field|order|assume|model) "):
         check(io.StringIO(text))
     assert [check(io.StringIO(text), **one.options).valid for one in (correct, faulty)] == [
         "valid",

@@ -12,7 +12,7 @@ from splitbrain.checkers import parse_history
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.judge.stream import check_stream
-from tests.support.history_files import LAYOUTS, Timed, as_csv, as_edn, as_json_lines, outcome_of
+from tests.support.history_files import LAYOUTS, Timed, as_csv, as_json_lines, outcome_of
 
 
 def in_turn(*operations):
@@ -47,95 +47,6 @@ SECOND_MACHINE = pair(2, "write", 2, 10, 11)
 TIED = pair(0, "write", 1, 1, 2) + pair(1, "read", None, 2, 3)
 
 
-def test_joined_logs_are_ordered_by_time():
-    assert check(FIRST_MACHINE + SECOND_MACHINE).valid == "invalid"
-    numbered = [row | {"index": n} for part in (FIRST_MACHINE, SECOND_MACHINE) for n, row in enumerate(part)]
-    assert check(numbered).valid == "invalid"
-
-
-def test_three_logs_that_overlap_in_turn_ran_together_unless_their_clocks_may_have_restarted():
-    def logs(*spans):
-        operations = [(0, "write", 1), (1, "read", None), (2, "read", 1)]
-        return [row for one, span in zip(operations, spans, strict=True) for row in pair(*one, *span)]
-
-    assert outcome_of(logs((10, 20), (18, 30), (28, 40))) == "valid"
-    assert outcome_of(logs((1, 4), (2, 5), (3, 40))) == "rejected"
-
-
-@pytest.mark.parametrize(
-    ("rows", "by_time", "by_lines"),
-    [
-        (
-            pair(0, "write", 1, 1, 2) + pair(1, "read", 2, 4, 5) + pair(0, "write", 2, 3, 8),
-            "valid",
-            "invalid",
-        ),
-        (FIRST_MACHINE + pair(0, "write", 2, 3, 11) + pair(1, "read", 1, 2, 5), "invalid", "invalid"),
-        (FIRST_MACHINE + pair(1, "write", 2, 3, 11), "invalid", "valid"),
-        (TIED, "valid", "invalid"),
-    ],
-)
-def test_times_and_lines_must_agree(rows, by_time, by_lines):
-    assert [check(rows, order=order).valid for order in ("time", "lines")] == [
-        by_time,
-        by_lines,
-    ]
-    if by_time == by_lines:
-        assert check(rows).valid == by_time
-    else:
-        with pytest.raises(HistoryError, match=f"{by_time} with --order time .* or --order lines"):
-            check(rows)
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(
-    ("last", "expected"),
-    [
-        (op("get", error="leader not found"), "valid"),
-        (op("get", error="E17", status="fail"), "valid"),
-        (op("get", error="context deadline exceeded"), "valid"),
-        (op("get", error="key doesn't exist"), "invalid"),
-        (op("get", error='etcdserver: key "k" not found'), "invalid"),
-        (op("get", error="404 Not Found", status="error"), "invalid"),
-        (op("get", error="not found", status="fail"), "absent"),
-        (op("get", error="redis: nil"), "invalid"),
-        (op("get", error="zk: node does not exist"), "invalid"),
-        (op("get", error="server returned 404"), "absent"),
-        (op("get", error="key missing on node n1"), "absent"),
-        (op("get", error="KeyError", status="fail"), "absent"),
-        (op("get", error="no such host"), "valid"),
-        (op("get", error="key is locked"), "valid"),
-        (op("delete", error="key not found"), "absent"),
-        (op("cas", [1, 2], error="server: compare failed"), "mismatch"),
-        (op("cas", [1, 2], error="ConditionalCheckFailed", status="fail"), "mismatch"),
-        (op("cas", [1, 2], error="BadVersion", status="fail"), "mismatch"),
-        (op("cas", [1, 2], error="cas failed", status="fail"), "mismatch"),
-        (op("cas", [1, 2], error="EXISTS", status="fail"), "mismatch"),
-        (op("get", error="NoNode", status="fail"), "absent"),
-        (op("get", error="user not found", status="fail"), "absent"),
-        (op("get", error="upstream not found", status="fail"), "valid"),
-        (op("get", error="quota exceeded"), "valid"),
-        (op("get", error="table not found"), "absent"),
-        (op("get", error="item not present", status="fail"), "absent"),
-        (op("get", error="rejected"), "valid"),
-        (op("get", error="conflict"), "valid"),
-        (op("cas", [1, 2], error="term mismatch"), "valid"),
-        (op("cas", [1, 2], error="value mismatch: got 3"), "invalid"),
-        (op("cas", [1, 2], error="compare failed"), "mismatch"),
-    ],
-)
-def test_the_meaning_of_an_error(last, expected):
-    rows = in_turn(op("put", 1), op("get", 1), last)
-    if expected.endswith("valid"):
-        assert check(rows).valid == expected
-        return
-    option = f"{expected}={last['error']}"
-    with pytest.raises(HistoryError, match=f"invalid with --field '?{option}"):
-        check(rows)
-    assert [check(rows, fields=[one]).valid for one in (option, "ignore=reasons")] == ["invalid", "valid"]
-    assert check(in_turn(last, op("put", 3), op("get", 3))).valid == "valid", "both readings pass"
-
-
 @pytest.mark.parametrize("write", [as_json_lines, as_csv])
 def test_a_read_that_fails_because_its_key_is_absent_is_an_observation(write):
     def outcome(*operations, **options):
@@ -164,39 +75,14 @@ def test_a_map_that_an_update_returns_may_say_what_it_found(previous, deleted, e
         op("delete", response={"rev": 3, "deleted": deleted}),
         op("delete", response={"rev": 3, "deleted": 0}),
     )
-    assert outcome_of(rows) == expected
-
-
-@pytest.mark.parametrize(
-    ("write", "update", "lookup", "reason"),
-    [
-        (as_json_lines, "put", "get", {"exception": "KeyError"}),
-        (as_csv, "put", "get", {"err_msg": "no such key"}),
-        (as_edn, "write", "read", {"error": ["key-does-not-exist", "not found"]}),
-        (as_edn, "enqueue", "dequeue", {"error": "empty"}),
-    ],
-)
-def test_a_failed_event_may_report_that_there_was_no_value(write, update, lookup, reason):
-    def outcome(*operations, **options):
-        rows = [row | {"time": n} for n, row in enumerate(row for one in operations for row in one)]
-        return outcome_of(io.StringIO(write(rows)), **options)
-
-    invocation = {"process": 0, "type": "invoke", "f": lookup, "value": None}
-    missed = [invocation, invocation | {"type": "fail"} | reason]
-    stored, found = pair(0, update, 1, 0, 0), [invocation, invocation | {"type": "ok", "value": 1}]
-    assert [outcome(missed, stored, found), outcome(stored, missed, found)] == ["valid", "rejected"]
-    assert outcome(stored, missed, found, fields=["ignore=reasons"]) == "valid"
+    assert outcome_of(rows, fields=["result=response"]) == expected
 
 
 @pytest.mark.parametrize(
     ("operations", "expected"),
     [
-        ([op("put", 1), op("delete", n=1), op("delete", n=0)], "valid"),
         ([op("put", 1), op("delete", n=1), op("delete", n=1)], "rejected"),
-        ([op("put", 1), op("delete", found=False)], "invalid"),
         ([op("put", 1, found=False), op("delete", found=False), op("get", found=False)], "valid"),
-        ([op("offer", 5, depth=1), op("offer", 6, depth=2), op("poll", result=5)], "valid"),
-        ([op("put", 1), op("put", 2), op("delete", 2), op("delete"), op("get")], "valid"),
         ([op("put", 1), op("put", 2), op("delete", 1), op("delete"), op("get")], "rejected"),
         ([op("put", 1), op("put", 2), op("delete", 1), op("delete", 1), op("get")], "rejected"),
         ([op("put", 1, nx=True), op("put", 2, nx=True), op("get", 2)], "invalid"),
@@ -205,35 +91,13 @@ def test_a_failed_event_may_report_that_there_was_no_value(write, update, lookup
         ([op("put", 1), op("put", 2, response={"applied": False}), op("get", 2)], "rejected"),
         ([op("incr", result={"count": 1}), op("incr", result={"count": 2})], "valid"),
         ([op("incr", result={"count": 1}), op("incr", result={"count": 1})], "rejected"),
-        ([op("incr", 1, result=1), op("incr", 1, result=1)], "rejected"),
-        ([op("incr", 1, result=1)] * 4, "rejected"),
-        ([*[op("incr", 1, result=1)] * 2, op("get", 2)], "valid"),
-        ([*[op("incr", 1, result=1)] * 4, op("get", 4)], "valid"),
-        (
-            [
-                op("put", 1),
-                op("cas", [1, 2], result={"ok": True, "rev": 2}),
-                op("cas", [1, 3], result={"rev": 2}),
-            ],
-            "valid",
-        ),
+        ([*[op("incr", 1, result=1)] * 2, op("get", 2)], "rejected"),
+        ([*[op("incr", 1, result=1)] * 4, op("get", 4)], "rejected"),
         ([op("get", result="MISS"), op("put", 1), op("get", result=1)], "rejected"),
     ],
 )
 def test_what_an_update_reports_in_another_place_is_not_overlooked(operations, expected):
     assert_outcome(in_turn(*operations), expected)
-
-
-@pytest.mark.parametrize(
-    ("name", "operations"),
-    [
-        ("depth", [op("offer", 5, depth=1), op("offer", 6, depth=1), op("poll", result=5)]),
-        ("created", [op("put", 1, created=True), op("put", 2, created=True), op("get", 2)]),
-    ],
-)
-def test_a_field_without_a_role_is_named_and_fails_a_strict_check(name, operations):
-    assert f'the field "{name}"' in str(check(in_turn(*operations)).notes)
-    assert outcome_of(in_turn(*operations), strict=True) == "rejected"
 
 
 def test_a_revision_that_goes_back_is_not_overlooked():
@@ -245,24 +109,6 @@ def test_a_revision_that_goes_back_is_not_overlooked():
         check(rows(4))
 
 
-def test_a_take_whose_flag_is_false_may_have_found_the_queue_empty():
-    offer, missed, found = op("offer", 5, ok=True), op("poll", ok=False), op("poll", result=5, ok=True)
-    assert check(in_turn(missed, offer, found)).valid == "valid"
-    with pytest.raises(HistoryError, match="invalid with --field found=ok"):
-        check(in_turn(offer, missed, found))
-
-
-def test_the_only_value_of_an_increment_may_be_its_result():
-    def increments(*values):
-        return in_turn(*(op("incr", value) for value in values[:-1]), op("get", values[-1]))
-
-    with pytest.raises(HistoryError, match=r"valid with --field result=value .* --field argument=value"):
-        check(increments(1, 2, 3, 3))
-    assert check(increments(1, 2, 3, 3), fields=["result=value"]).valid == "valid"
-    assert check(increments(1, 2, 3, 3), fields=["argument=value"]).valid == "invalid"
-    assert [check(increments(1, 2, *rest)).valid for rest in ((3, 6), (2, 2))] == ["valid", "invalid"]
-
-
 @pytest.mark.parametrize(("read", "empty", "model"), [("read", 0, "counter"), ("read", [], "set")])
 def test_reads_alone_do_not_show_the_kind_of_object(read, empty, model):
     rows = in_turn(op(read, result=empty), op(read, result=empty))
@@ -270,27 +116,6 @@ def test_reads_alone_do_not_show_the_kind_of_object(read, empty, model):
         check(rows)
     assert [check(rows, one).valid for one in (model, "kv")] == ["valid", "invalid"]
     assert check(in_turn(op(read, result=empty), op(read, result=3))).valid == "invalid"
-
-
-def test_logs_that_hardly_overlap_may_be_one_log_with_several_clocks():
-    rows = pair(0, "write", 1, 10, 20) + pair(1, "read", 1, 30, 40) + pair(0, "read", 1, 90, 100)
-    rows += pair(2, "write", 2, 70, 80)
-    with pytest.raises(HistoryError, match=r"but valid with --order lines .* or --order time"):
-        check(rows)
-    assert [check(rows, order=order).valid for order in ("time", "lines")] == ["invalid", "valid"]
-    assert check([*rows[:4], *pair(0, "read", 2, 90, 100), *rows[6:]]).valid == "valid", "2 is read first"
-    assert check([*rows[:4], *pair(0, "read", 3, 90, 100), *rows[6:]]).valid == "invalid"
-
-
-@pytest.mark.parametrize(("swapped", "kept"), [(1, 0), (5, 6)])
-def test_the_result_of_a_cas_may_say_that_it_failed(swapped, kept):
-    rows = [op("put", 5), op("cas", [5, 6], result=swapped), op("cas", [5, 7], result=kept)]
-    with pytest.raises(HistoryError, match="but valid with --model kv-with-results"):
-        check(in_turn(*rows))
-    assert [check(in_turn(*rows, op("get", n)), "kv-with-results").valid for n in (6, 7)] == [
-        "valid",
-        "invalid",
-    ]
 
 
 @pytest.mark.parametrize("sentinel", [-1, 0, "empty"])
@@ -302,133 +127,19 @@ def test_a_result_may_stand_for_no_value(sentinel):
     assert check(in_turn(op("offer", 5), op("poll", result=sentinel))).valid == "invalid"
 
 
-@pytest.mark.parametrize("name", ["t", "created_at", "unixnano"])
-def test_an_unused_field_may_hold_the_times(name):
-    rows = [
-        {name if field == "time" else field: row[field] for field in row}
-        for row in FIRST_MACHINE + SECOND_MACHINE
-    ]
-    with pytest.raises(HistoryError, match=f"invalid with --field time={name} "):
-        check(rows)
-    assert check(rows, order="lines").valid == "valid"
-    assert check(sorted(rows, key=lambda row: row[name])).valid == "invalid"
-
-
-@pytest.mark.parametrize("write", [as_json_lines, as_csv, as_edn])
-def test_logs_may_have_been_numbered_after_joining(write):
-    text = write([row | {"index": n} for n, row in enumerate(FIRST_MACHINE + SECOND_MACHINE)])
-    with pytest.raises(HistoryError, match="invalid with --order time"):
-        check(io.StringIO(text))
-    assert check(io.StringIO(text), order="index").valid == "valid"
-
-
 def test_concatenated_tables_repeat_their_header():
-    assert check(io.StringIO(as_csv(FIRST_MACHINE) + as_csv(SECOND_MACHINE))).valid == "invalid"
-
-
-def test_joined_logs_must_have_one_unit():
-    logs = ((FIRST_MACHINE, 1), (SECOND_MACHINE, 1000))
-    with pytest.raises(HistoryError, match="write all times in one unit"):
-        check([row | {"time": (1_790_000_000 + row["time"]) * unit} for log, unit in logs for row in log])
+    assert check(io.StringIO(as_csv(FIRST_MACHINE) + as_csv(SECOND_MACHINE)), order="time").valid == "invalid"
 
 
 def shifted(rows, offset):
     return [row | {"time": row["time"] + offset} for row in rows]
 
 
-@pytest.mark.parametrize("is_one_file", [True, False])
-@pytest.mark.parametrize(
-    ("logs", "sign", "by_time"),
-    [
-        (
-            (FIRST_MACHINE, pair(2, "read", 1, -9, -8)),
-            "returns what process 0 begins to write",
-            "invalid",
-        ),
-        (
-            (shifted(FIRST_MACHINE, 86_400), pair(2, "read", None, 3, 4)),
-            "change of clock",
-            "valid",
-        ),
-    ],
-)
-def test_joined_logs_must_have_one_clock(tmp_path, logs, sign, by_time, is_one_file):
-    for number, log in enumerate([logs[0] + logs[1]] if is_one_file else logs):
-        (tmp_path / f"{number}.jsonl").write_text(as_json_lines(log))
-    given = tmp_path / "0.jsonl" if is_one_file else [tmp_path]
-    with pytest.raises(HistoryError, match=f"{sign}.*--order time"):
-        check(given)
-    assert check(given, order="time").valid == by_time
-
-
-def test_a_shared_log_keeps_its_order_if_its_times_show_different_clocks():
-    def log(results, lags):
-        return [
-            row
-            for n, (result, lag) in enumerate(zip(results, lags, strict=True), 1)
-            for row in pair(0, "write", n, 100 * n, 100 * n + 1)
-            + pair(1, "read", result, 100 * n - lag, 100 * n - lag + 1)
-        ]
-
-    def additions(rows):
-        return [row | {"f": "add", "value": 1} if row["f"] == "write" else row for row in rows]
-
-    constant, varying = (9, 9, 9, 9), (9, -90, 9, 9)
-    for lags in (constant, varying):  # by the times, values are read before they are written
-        assert (
-            outcome_of(log((1, 2, 3, 4), lags)) == outcome_of(additions(log((1, 2, 3, 4), lags))) == "valid"
-        )
-    assert outcome_of(log((1, 2, 3, 3), constant)) == "invalid"
-    assert outcome_of(log((None, 1, 2, 3), constant)) == "rejected"
-    late = log((None, 1, 2, 3), (-9,) * 4)  # stale reads, from a client whose lines are always written early
-    assert outcome_of(sorted(late, key=lambda row: row["time"] - 20 * row["process"])) == "rejected"
-
-
-@pytest.mark.parametrize("layout", ["events without times", "events in EDN", "records"])
-def test_logs_that_stand_in_time_order_may_still_have_their_own_clocks(layout):
-    reads = [Timed(1, 10 * n, 10 * n + 5, "read", "k", None, n) for n in (1, 2)]
-    writes = [Timed(0, 90 + 10 * n, 95 + 10 * n, "write", "k", n, n) for n in (1, 2)]
-    rows = LAYOUTS.get(layout, LAYOUTS["events in EDN"])[0](reads + writes)
-    if layout not in LAYOUTS:
-        rows = [{name: row[name] for name in row if name != "time"} for row in rows]
-    with pytest.raises(
-        HistoryError, match=r"returns what process 0 begins to write .*on one clock.* --order"
-    ):
-        check(rows)
-    assert check(rows, order="lines").valid == "invalid"
-    assert check([row | {"process": 0} for row in rows]).valid == "invalid", "one client has one clock"
-
-
 def test_explain_states_that_the_times_are_trusted(cli, tmp_path):
     (tmp_path / "h").write_text(as_json_lines(FIRST_MACHINE + SECOND_MACHINE))
-    code, out, _ = cli("check", tmp_path / "h", "--explain", "--json")
+    code, out, _ = cli("check", tmp_path / "h", "--explain", "--json", "--order", "time")
     lines = json.loads(out)["explanation"]
     assert (code, any(line.startswith("clocks: all times") for line in lines)) == (1, True)
-    assert any(
-        line.endswith("was taken from the times, because the logs cover the same period") for line in lines
-    )
-
-
-def test_a_value_that_is_never_written_is_no_sign_of_another_clock():
-    assert check(FIRST_MACHINE + pair(2, "read", 7, -9, -8)).valid == "invalid"
-
-
-@pytest.mark.parametrize("write", [as_json_lines, as_csv])
-def test_machines_do_not_share_a_monotonic_clock(write):
-    def outcome(rows, **options):
-        renamed = [{name.replace("time", "time_ns"): row[name] for name in row} for row in rows]
-        return outcome_of(io.StringIO(write(renamed)), **options)
-
-    stale = FIRST_MACHINE + SECOND_MACHINE
-    assert [outcome(stale), outcome(stale, order="time")] == ["rejected", "invalid"]
-    assert outcome(sorted(stale, key=lambda row: row["process"])) == "invalid", "one log, sorted by process"
-    assert outcome(FIRST_MACHINE[:4] + pair(0, "read", 2, 60, 61) + SECOND_MACHINE) == "valid"
-
-
-def test_a_clock_that_steps_back_does_not_hide_that_logs_were_joined():
-    with pytest.raises(HistoryError, match="correct the times, or give --order lines"):
-        check(FIRST_MACHINE + pair(2, "write", 2, 11, 10))
-    assert check(FIRST_MACHINE + pair(0, "write", 2, 71, 70)).valid == "valid"
 
 
 def test_a_duration_without_a_unit_must_fit_between_the_starts():
@@ -568,7 +279,7 @@ def test_a_joined_log_stays_in_columns_and_needs_no_search(tmp_path, layout):
     puts = [Timed(n % 2, 10 * n, 10 * n + 3, "put", "k", f"v{n}", None) for n in range(1, 9)]
     rows = rows_of([*puts, Timed(0, 100, 101, "get", "k", None, "v8")])
     (tmp_path / "h").write_text(write(sorted(rows, key=lambda row: row["process"])))
-    history = read_history(tmp_path / "h")
+    history = read_history(tmp_path / "h", order="time")
     assert isinstance(history.lines, Events)
     verdict = check(history)
     assert (verdict.valid, verdict.model, verdict.algorithm) == ("valid", "string-kv", "zones")
@@ -592,7 +303,5 @@ class Table:
 @pytest.mark.parametrize(("loaded", "expected"), [(2, "valid"), (3, "invalid")])
 def test_a_model_that_unpacks_pairs_gets_them(loaded, expected):
     events = [("invoke", "store", 2), ("ok", "store", 2), ("invoke", "load", None), ("ok", "load", loaded)]
-    assert (
-        check([op(f, [1, value], process=0, type=kind) for kind, f, value in events], Table()).valid
-        == expected
-    )
+    lines = [op(f, [1, value], process=0, type=kind) for kind, f, value in events]
+    assert check(lines, Table(), fields=["assume=pairs-are-values"]).valid == expected

@@ -4,13 +4,14 @@ import csv
 import io
 import json
 import random
+import re
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cache
 
 import pytest
 
-from splitbrain import AnyOf, Inconsistent, check, read_history
+from splitbrain import AnyOf, HistoryError, Inconsistent, check, read_history
 from splitbrain.checkers import check_linearizable, linearizations
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history.values import show
@@ -158,6 +159,15 @@ LAYOUTS = (
 )
 
 
+def order_of(file):
+    """A drawn history may have only one time, about which the reader asks."""
+    try:
+        read_history(file)
+    except HistoryError as error:
+        return re.search(r"--order (\w+)", str(error))[1]
+    return "auto"
+
+
 @pytest.fixture
 def written(tmp_path):
     def write(operations, seed):
@@ -201,11 +211,11 @@ def test_registers(seeds, written, agree):
         operations = register_operations(seed, is_unique=seed % 5 == 0)
         names = {"read": "get", "write": "put"} if seed % 7 < 3 else {}
         file = written([replace(one, f=names.get(one.f, one.f)) for one in operations], seed)
-        expected, history = brute_force(operations), read_history(file)
-        agree(check(file, "kv"), expected, seed)
+        expected, history = brute_force(operations), read_history(file, order=order_of(file))
+        agree(check(history, "kv"), expected, seed)
         agree(check_linearizable(history, "kv", algorithm="graph", explain=False), expected, seed)
         agree(check_linearizable(history, "kv", confirm="all", explain=False), expected, seed)
-        agree(check(file, "kv", checkers="sequential"), brute_force(operations, real_time=False), seed)
+        agree(check(history, "kv", checkers="sequential"), brute_force(operations, real_time=False), seed)
         if expected == "valid":
             assert linearizations(history, "kv").keys() == {one.key for one in operations}, seed
 
@@ -225,7 +235,7 @@ def test_online(seeds, agree):
 class Cell:
     """The operations of `apply` under other names."""
 
-    name, by_key = "cell", True
+    name, by_key, as_recorded = "cell", True, True
 
     def __init__(self, names):
         self.kinds = {name: kind for kind, name in enumerate(names)}
@@ -258,7 +268,7 @@ def test_a_users_model_under_any_names(seeds, written, agree):
         operations, verdicts = register_operations(seed, fs), set()
         for names in (("n0", "n1", "n2"), random.Random(seed).sample(NAMES, len(fs))):
             file = written([replace(one, f=names[fs.index(one.f)]) for one in operations], seed)
-            verdict = check(file, (Cell if seed % 5 else UncertainCell)(names))
+            verdict = check(file, (Cell if seed % 5 else UncertainCell)(names), order=order_of(file))
             agree(verdict, brute_force(operations), seed)
             verdicts.add(verdict.valid)
         assert len(verdicts) == 1, seed
@@ -287,7 +297,7 @@ def test_transactions(seeds, written, agree):
         file = written(listed, seed)
         for prefix in ("strict-", "strong-session-", ""):
             expected = brute_force(operations, real_time=prefix == "strict-", sessions=bool(prefix))
-            agree(check(file, f"{prefix}serializable"), expected, (seed, prefix))
+            agree(check(file, f"{prefix}serializable", order=order_of(file)), expected, (seed, prefix))
 
 
 @pytest.mark.integration

@@ -112,12 +112,6 @@ def test_an_unknown_operation_may_be_renamed(run):
     assert "--field f=FIELD:bump=NAME" in output
 
 
-def test_a_constant_field_may_be_the_key(run):
-    text = "process,start,end,op,doc,value\n0,1,2,write,d,1\n0,3,4,read,d,1\n"
-    assert "--field key=doc" in run("log.csv", text, "--strict")[1]
-    assert run("log.csv", text, "--strict", "--field", "key=doc")[0] == 0
-
-
 def test_a_return_code_is_not_drafted_as_a_time(run):
     _, output = run("a.log", "ts=1 op=put key=a data=1 ret=0\nts=2 op=get key=a data=1 ret=0\n")
     assert '"end": TODO' in output
@@ -195,25 +189,6 @@ def test_a_converted_float_in_time_ns_is_nanoseconds(tmp_path):
 
     invocation, completion = read_history(tmp_path / "log.txt", "text", convert=convert).lines
     assert completion.time_ns - invocation.time_ns == 7
-
-
-def test_advice_on_a_part_of_a_result_first_offers_to_check_it(run):
-    log = [
-        {"thread": 1, "method": "put", "key": "k", "value": "a", "start": 1, "end": 2},
-        {
-            "thread": 1,
-            "method": "get",
-            "key": "k",
-            "entry": {"value": "a", "kind": "PUT"},
-            "start": 3,
-            "end": 4,
-        },
-    ]
-    code, output = run("log.json", json.dumps(log), "--model", "kv", "--strict")
-    assert code == 254
-    assert "may be part of the result of get" in output
-    assert output.index("--convert") < output.index("--field ignore=entry.kind if it has no bearing")
-    assert "def convert(" in output
 
 
 @pytest.mark.parametrize("write", [{"f": "putIfAbsent"}, {"f": "put", "nx": True}])

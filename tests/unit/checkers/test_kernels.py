@@ -103,8 +103,8 @@ sys.path.insert(0, "benchmarks")
 import linearizability_fuzz, reader_fuzz
 from splitbrain.checkers import check_linearizable
 for seed in range({count}):
-    form, data, mapping = reader_fuzz.random_file(random.Random(seed))
-    print(reader_fuzz.outcome(data, form, mapping)[0])
+    form, data, mapping, order = reader_fuzz.random_file(random.Random(seed))
+    print(reader_fuzz.outcome(data, form, mapping, order)[0])
     rng = random.Random(seed)
     print(check_linearizable(*linearizability_fuzz.random_history(rng, rng.choice(("kv", "string-kv", "counter")))))
 """

@@ -346,24 +346,6 @@ def recordings(rng, operations):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("seeds", cases([1, 60], default=[1]))
-@pytest.mark.parametrize("kind", ["register", "register of three values", "counter", "set"])
-def test_skewed_clocks_and_late_lines_never_give_the_opposite_verdict(kind, seeds):
-    """Whole logs of one period need no option, unless they reuse process numbers and no value shows their order."""
-    for seed in range(seeds):
-        rng = random.Random(f"{kind} {seed}")
-        for is_correct in (True, False):
-            operations = timed(rng, random_steps(rng, kind, is_correct=is_correct), reach=rng.choice((4, 9)))
-            expected = outcome_of(LAYOUTS["events in EDN"][0](operations))
-            assert expected == "valid" or not is_correct, seed
-            if expected == "rejected":  # the verdict depends on the order of events with equal times
-                continue
-            for name, events in recordings(rng, operations):
-                is_clear = name == "joined" or (name, kind) == ("renumbered", "register")
-                assert outcome_of(events) in {expected, expected if is_clear else "rejected"}, (seed, name)
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize("layouts", cases([1, len(LAYOUTS)], default=[1]))
 @pytest.mark.parametrize("target", TARGETS)
 def test_an_impossible_result_never_passes_uncounted(target, layouts):

@@ -12,7 +12,7 @@ import pytest
 from splitbrain import History, HistoryError, Inconsistent, check, read_history, write_history
 from splitbrain.checkers import parse_history
 from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
-from splitbrain.checkers.interpret.fields import mapping_of
+from splitbrain.checkers.interpret.options import mapping_of
 from splitbrain.checkers.judge.stream import check_stream
 from tests.support.history_files import LAYOUTS, Timed, as_edn, as_json_lines, outcome_of
 from tests.tiers import cases

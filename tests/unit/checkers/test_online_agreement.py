@@ -121,11 +121,3 @@ def test_the_revisions_checker_of_a_header_is_not_skipped():
     rows = [header, *(row | {"revision": 3} if row["type"] == "ok" else row for row in rows)]
     assert_agreement(rows)
     assert online(rows, model="etcd-register", fields=["assume=irrelevant-revisions"]) == "valid"
-
-
-def test_a_pipe_needs_an_option_to_reject_a_value_that_a_later_log_may_write():
-    rows = untimed(in_turn(update("write", 5), read(6)))
-    with pytest.raises(HistoryError, match="--order lines"):
-        check_stream(io.BytesIO(as_json_lines(rows).encode()), "h")
-    assert online(rows, is_in_order=True) == "invalid"
-    assert online(untimed(in_turn(update("write", 5), update("write", 6), read(5)))) == "invalid"

@@ -52,7 +52,7 @@ def test_the_inserts_of_jepsens_test_may_hold_their_keys():
 def test_a_document_that_a_read_returns_is_no_null(layout, field):
     document = {"n": 1, "by": "x"}
     log = [{"f": "write", "key": "a", "value": document}, {"f": "read", "key": "a", field: document}]
-    with pytest.raises(HistoryError, match=f"valid with --field result={field}\\."):
+    with pytest.raises(HistoryError, match=f"--field result={field} "):
         verdict_of(log, layout, "kv")
     assert verdict_of(log, layout, "kv", fields=[f"result={field}"], strict=True)
 
@@ -60,13 +60,13 @@ def test_a_document_that_a_read_returns_is_no_null(layout, field):
 @pytest.mark.parametrize("options", [{}, {"total": 0}])
 def test_balances_in_an_object_do_not_add_up_to_0(options):
     log = [{"f": "read", "balances": {"a": 9, "b": 11}}, {"f": "read", "balances": {"a": 9, "b": 10}}]
-    with pytest.raises(HistoryError, match="invalid with --field result=balances"):
+    with pytest.raises(HistoryError, match="--field result=balances"):
         verdict_of(log, "records", checkers=[CheckerCall("bank", options)])
 
 
 def test_polls_in_an_object_are_not_passed_over():
     log = [{"f": "send", "key": "k", "value": 5, "output": [1, 5]}, {"f": "poll", "output": {"k": [[1, 6]]}}]
-    with pytest.raises(HistoryError, match="invalid with --field result=output"):
+    with pytest.raises(HistoryError, match="--field result=output "):
         verdict_of(log, "records")
 
 
@@ -145,11 +145,3 @@ def test_the_convention_that_holds_longer_gives_the_counterexample(layout, first
 def test_a_refused_lock_is_no_error():
     log = [{"process": process, "f": "acquire", "result": process == 0} for process in (0, 1)]
     assert "error" not in str(verdict_of(log, "records").notes)
-
-
-def test_the_advice_on_the_value_of_a_delete_is_accepted():
-    requests = [{"Op": "put", "Key": "a", "Value": "x"}, {"Op": "delete", "Key": "a", "Value": ""}]
-    log = [{"Input": request} for request in requests]
-    with pytest.raises(HistoryError, match="--assume irrelevant-arguments"):
-        verdict_of(log, "records", strict=True)
-    assert verdict_of(log, "records", fields=["assume=irrelevant-arguments"], strict=True)

@@ -17,7 +17,8 @@ from splitbrain.checkers import HistoryError, read_history
 from splitbrain.checkers.formats import archives, nesting, unpack
 from splitbrain.checkers.interpret.detection import FORMATS
 from splitbrain.checkers.interpret.files import DIGITS_MAX, parse_history
-from splitbrain.checkers.interpret.native import decode_line
+from splitbrain.checkers.interpret.options import NO_MAPPING
+from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.judge.decision import judge
 
 PAIR = (
@@ -67,7 +68,7 @@ def test_brackets_in_strings_neither_count_nor_hide_depth():
     assert parse_history(document("jsonl", [json.dumps('\\"' + "[" * 500)] * 4)).lines[0].value.endswith("[")
     hidden = '["]\\"]",' * 300 + "1" + "]" * 300
     with pytest.raises(HistoryError, match="line 7 is nested deeper"):
-        decode_line(document("jsonl", [hidden] * 4).splitlines()[0], 7, "h", 0)
+        LineReader("h", NO_MAPPING).read(7, document("jsonl", [hidden] * 4).splitlines()[0])
 
 
 def zipped(members):
@@ -175,7 +176,7 @@ def test_no_damage_to_an_archive_gives_another_history_or_a_traceback(tmp_path):
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (b"[[0 :invoke :cas 2] 2]", "has no field `f`"),
+        (b"[[0 :invoke :cas 2] 2]", "has the type '2'"),
         (b"{:process 0 :type :invoke :f :read :time 1e999999999999}" * 2, "has the time .* too large"),
         (
             b"\n{:process " + b"9" * 4_301 + b" :type :invoke :f :read}",

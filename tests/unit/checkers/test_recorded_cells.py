@@ -1,7 +1,6 @@
 """Every recorded cell is checked or named, and none that could explain a violation is passed over."""
 
 import re
-import shlex
 
 import pytest
 
@@ -9,6 +8,7 @@ from splitbrain import HistoryError
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.interpret.files import parse_history
+from splitbrain.checkers.interpret.statements import with_transactions
 from splitbrain.checkers.judge.advice import notes_on_missed_commits
 from splitbrain.checkers.judge.targets import Request
 from splitbrain.harness.cli import main
@@ -60,7 +60,7 @@ VALID_LOGS = {
         *txn(select(1, 10), end="rollback"),
     ],
     "single operations": [
-        op("put", "k", "a", zone="eu"),
+        op("put", "k", "a"),
         op("cas", "k", ["a", "b"], result=True),
         op("get", "k", result="b"),
         op("delete", "k", result=1),
@@ -422,24 +422,6 @@ def write_skew(first, second):
     return [*SETUP, *(record for pair in zip(one, other, strict=True) for record in pair)]
 
 
-@pytest.mark.parametrize(
-    ("column", "fine", "failed"), [("state5", "00000", "40001"), ("result", 0, -1), ("x", None, 1213)]
-)
-def test_a_cell_that_sets_a_commit_apart_is_asked_about(layout, column, fine, failed):
-    log = write_skew({column: fine}, {column: failed})
-    with pytest.raises(HistoryError, match=str(failed)) as error:
-        verdict_of(log, layout)
-    option = shlex.split(re.search(r"--field ('outcome.*?')", str(error.value))[1])
-    assert verdict_of(log, layout, fields=option)
-
-
-def test_a_cell_that_only_commits_have_is_asked_about_although_many_have_it(layout):
-    readers = [record for n in range(8) for record in txn(select(1, 10), select(2, 20), x="ab"[n % 4 == 0])]
-    skew = write_skew({}, {"x": "b"})[len(SETUP) :]
-    with pytest.raises(HistoryError, match="outcome=x:b=fail"):
-        verdict_of([{"x": "a"} | record for record in (*SETUP, *readers, *skew)], layout)
-
-
 def stale_read_among_many():
     """Four clients take turns. The last read is stale, and belongs to the last client."""
     log = []
@@ -457,80 +439,9 @@ LABELS = {
 }
 
 
-@pytest.mark.parametrize("label", LABELS)
-def test_a_label_excuses_nothing(layout, label):
-    log = [record | {"x": LABELS[label](n)} for n, record in enumerate(stale_read_among_many())]
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-@pytest.mark.parametrize(
-    ("of_writes", "of_reads"),
-    [((1259, 1819, 3779, 295), (2076, 3091, 3539, 503)), ("kbef", "cccl")],
-    ids=["a size like a status", "labels that agree by chance"],
-)
-def test_few_operations_show_no_usual_value_of_a_field_that_mostly_differs(layout, of_writes, of_reads):
-    log = []
-    for value, (of_write, of_read) in enumerate(zip(of_writes, of_reads, strict=True), 1):
-        log += [op("write", "k", value) | {"x": of_write}, op("read", "k", result=value) | {"x": of_read}]
-    log[-1]["result"] = 1
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-def test_failed_operations_show_that_a_field_mostly_differs(layout):
-    log = [op("write", "k", 1), op("write", "k", 2), op("read", "k", result=2), op("read", "k", result=1)]
-    log += [op("write", "k", value, status="fail") for value in range(3, 9)]
-    sizes = (2842, 1524, 986, 581, 2403, 449, 877, 1120, 3510, 97)
-    log = [{"status": "ok"} | record | {"x": size} for record, size in zip(log, sizes, strict=True)]
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-def test_a_label_of_a_client_excuses_nothing_if_all_its_operations_are_cited(layout):
-    log = [
-        op("read", "k"),
-        op("read", "k"),
-        op("write", "k", 1),
-        op("read", "k", result=1),
-        op("write", "k", 2),
-        op("read", "k", result=1),
-    ]
-    clients = (1, 1, 0, 1, 0, 0)
-    log = [
-        record | {"process": client, "x": "ab"[client]} for record, client in zip(log, clients, strict=True)
-    ]
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-@pytest.mark.parametrize("clients", [(0, 0, 1, 1, 1, 1, 2), (1, 0, 1, 1, 1, 1, 2), (2, 0, 1, 1, 1, 1, 1)])
-def test_a_client_with_one_operation_has_a_label_if_the_others_have_theirs(layout, clients):
-    log = [op("write", "k", 1), op("write", "j", 1), *[op("read", "k", result=1)] * 4, op("read", "k")]
-    log = [
-        record | {"process": client, "x": "abc"[client]} for record, client in zip(log, clients, strict=True)
-    ]
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-def test_an_exception_to_a_usual_value_is_asked_about(layout):
-    log = [record | {"x": "strong"} for record in stale_read_among_many()]
-    log[-1]["x"] = "eventual"
-    with pytest.raises(HistoryError, match="eventual"):
-        verdict_of(log, layout)
-
-
 def test_previous_values_may_equal_the_new_ones(layout):
     log = [op("put", "k", 1, result=previous) for previous in (None, 1, 1)]
     assert verdict_of([*log, op("get", "k", result=1)], layout, "kv-with-results").valid == "valid"
-
-
-def test_a_declared_cell_is_not_asked_about(layout):
-    assert verdict_of(write_skew({}, {"x": 1213}), layout, fields=["ignore=x"]).valid == "invalid"
-
-
-@pytest.mark.parametrize(
-    "cell", [lambda n, _: 1000 + 7 * n, lambda _, record: f"{record['f']} row {record.get('key')}"]
-)
-def test_cells_that_differ_everywhere_or_repeat_the_operation_excuse_nothing(layout, cell):
-    log = [record | {"x": cell(n, record)} for n, record in enumerate(write_skew({}, {}))]
-    assert verdict_of(log, layout).valid == "invalid"
 
 
 @pytest.mark.parametrize(
@@ -539,7 +450,6 @@ def test_cells_that_differ_everywhere_or_repeat_the_operation_excuse_nothing(lay
         ([*SETUP, *txn(op("insert", 1, 70, clash="do nothing")), select(1, 10)], '"clash"'),
         ([r | {"q": "a b"} for r in SETUP] + [select(None, [[2, 20]], q="where v > 15")], '"q"'),
         ([*SETUP, *txn(select(1, [[10]]), select(3, []))], "another form"),
-        ([op("put", "a", 1), op("scan", items={"a": 1})], "--field result=items$"),
     ],
 )
 def test_a_correct_log_is_not_blamed(layout, log, message):
@@ -571,101 +481,7 @@ def test_a_likely_cause_is_named(layout, log, options, note, tmp_path, capsys):
 
 def test_a_pass_needs_no_time_for_its_notes(layout):
     history = parse_history(text_of([*SETUP, *txn(select(1, 10))], layout).encode())
-    grouped = history.origin.with_transactions(history)
+    grouped = with_transactions(history)
     verdict = verdict_of([*SETUP, *txn(select(1, 10))], layout, "serializable")
     spent = Budget(seconds=1, started_s=-1)
     assert notes_on_missed_commits(grouped, verdict, Request(None, (), spent, "auto", "all", "none")) == []
-
-
-def test_a_flag_is_no_outcome_if_committed_transactions_began_with_both_its_values(layout):
-    def log(first_begin):
-        records = [*txn(op("put", 1, 10)), *txn(op("put", 2, 20)), *txn(select(1, 10), select(2, 20))]
-        flags = (first_begin, 0, 0, 0, 0, 1, 0, 0, 0, 0)
-        return [record | {"x": flag} for record, flag in zip(records, flags, strict=True)]
-
-    assert verdict_of(log(first_begin=1), layout).valid == "valid"
-    if layout != "events":  # there the invocations have the flag too, so it is never an outcome
-        with pytest.raises(HistoryError, match='the field "x"'):  # the second commit may have failed
-            verdict_of(log(first_begin=0), layout)
-
-
-@pytest.mark.parametrize("written", [10, 11], ids=["a written value", "a value that no client wrote"])
-def test_a_field_with_ids_of_transactions_may_be_the_result_of_reads(layout, written):
-    log = [*txn(op("put", 1, written), end="rollback"), *txn(op("select", 1, x=10), process=1)]
-    log[0]["x"], log[3]["x"] = 101, 102
-    if layout == "events":  # there the invocations have the field too
-        layout = "records"
-    with pytest.raises(HistoryError, match="result=x"):
-        verdict_of(log, layout, initial={})
-
-
-def test_a_field_that_invocations_have_is_never_taken_for_the_result_of_reads(layout):
-    log = [op("read", 1, x=1), op("read", 0, x=0), op("write", 0, 1, x=0)]
-    assert verdict_of(log, "events", "kv", initial={}).valid == "valid"
-    if layout != "events":  # nothing tells it from a result there
-        assert verdict_of(log, layout, "kv", initial={}).valid == "invalid"
-
-
-def test_the_thread_0_is_a_label_like_any_other(layout):
-    threads = (0, 1, 0, 0, 0, 3, 2, 2, 1)
-    log = [*(op("write", "k", value) for value in range(1, 9)), op("read", "k", result=7)]
-    log = [record | {"thread": thread} for record, thread in zip(log, threads, strict=True)]
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-@pytest.mark.parametrize("name", ["thread", "worker"])
-@pytest.mark.parametrize(("seen", "verdict"), [(1, "valid"), (None, "invalid")])
-def test_two_threads_are_no_flag_of_success(layout, name, seen, verdict):
-    log = [op("read", "j"), op("write", "k", 1), op("read", "j"), op("read", "k", result=seen)]
-    log = [record | {name: number} for record, number in zip(log, (0, 1, 1, 0), strict=True)]
-    assert verdict_of(log, layout, "kv").valid == verdict
-
-
-def test_a_value_is_not_usual_if_it_is_one_of_several_on_other_operations(layout):
-    def log(of_writes):
-        records = [op("write", "k", value) for value in (1, 2, 3)]
-        records += [op("read", "k", result=value) for value in (3, 3, 1)]
-        return [record | {"x": cell} for record, cell in zip(records, of_writes + "aab", strict=True)]
-
-    assert verdict_of(log("cda"), layout).valid == "invalid"
-    with pytest.raises(HistoryError, match='the field "x"'):  # reads have values of their own
-        verdict_of(log("ccc"), layout)
-
-
-def test_many_operations_have_a_usual_value_whatever_the_others_have(layout):
-    log = [record | {"x": "quorum"} for record in stale_read_among_many()]
-    for write in log[:21:3]:
-        write["x"] = "all"
-    log[-1]["x"] = "one"
-    with pytest.raises(HistoryError, match='the field "x"'):
-        verdict_of(log, layout)
-
-
-def test_a_label_of_keys_excuses_nothing_although_begins_and_commits_have_one_too(layout):
-    log = [record for _ in range(10) for record in txn(select(1, None))]
-    log += txn(op("put", 2, 20), select(2, 21))
-    log = [record | {"x": "abc"[record.get("key", 0)]} for record in log]
-    assert verdict_of(log, layout, initial={}).valid == "invalid"
-
-
-def test_a_thread_is_a_label_even_if_one_operation_has_another(layout):
-    log = [record | {"thread": 3} for record in stale_read_among_many()]
-    log[-1]["thread"] = 2
-    assert verdict_of(log, layout).valid == "invalid"
-
-
-def test_a_worker_beside_the_process_may_be_the_key(layout):
-    log = [
-        op("write", value=1, worker="a"),
-        op("write", value=2, worker="b"),
-        op("read", result=1, worker="a"),
-    ]
-    with pytest.raises(HistoryError, match="key=worker"):
-        verdict_of(log, layout)
-
-
-def test_a_cell_that_other_reads_lack_is_asked_about_although_most_writes_have_one(layout):
-    log = [op("write", "k", 1), *(op("write", "k", value, x="sync") for value in range(2, 7))]
-    log += [op("read", "k", result=6), op("read", "k", result=6), op("read", "k", result=1, x="cached")]
-    with pytest.raises(HistoryError, match=re.escape('the field "x" ("cached"')):
-        verdict_of(log, layout)

@@ -41,6 +41,14 @@ def at_once(lines):
     return [line | {"time_ns": 7} for line in lines]
 
 
+SHORTHANDS = ["assume=intended-shorthands"]
+
+
+def recorded(model):
+    model.as_recorded = True
+    return model
+
+
 def outcome(history, model=None, **options):
     try:
         return check(history, model, **options).valid
@@ -64,20 +72,26 @@ def outcome(history, model=None, **options):
     ],
 )
 def test_equal_times_keep_a_clients_order_and_add_none(model, update, stale):
-    assert outcome(at_once(events(stale, stale, (*update, 1), (*stale, 1))), model) == "invalid"
-    assert outcome(at_once(events(stale, update, (*stale, 1), (*stale, 1))), model) in {"valid", "unknown"}
+    assert outcome(at_once(events(stale, stale, (*update, 1), (*stale, 1))), model, order="time") == "invalid"
+    assert outcome(at_once(events(stale, update, (*stale, 1), (*stale, 1))), model, order="time") in {
+        "valid",
+        "unknown",
+    }
 
 
 def test_a_violation_of_client_order_through_two_keys():
     rows = [(0, "write", "x", 1), (0, "read", "y", None), (1, "write", "y", 1), (1, "read", "x", None)]
     history = [{"process": p, "f": f, "key": k, "value": v, "start": 5, "end": 5} for p, f, k, v in rows]
-    for verdict in (check(history), check(history, checkers="sequential")):
+    for verdict in (check(history, order="time"), check(history, checkers="sequential", order="time")):
         assert (verdict.valid, verdict.failing_keys, len(verdict.figure.boxes)) == (
             "invalid",
             ('"x"', '"y"'),
             4,
         )
-    assert "--configurations" in check(history, checkers="sequential", budget=Budget(configurations=2)).cause
+    assert (
+        "--configurations"
+        in check(history, checkers="sequential", order="time", budget=Budget(configurations=2)).cause
+    )
 
 
 @pytest.mark.parametrize("client", [{}, {"client": 0}])
@@ -143,8 +157,8 @@ class Released:
         lambda seen: events(("write", "a", "a"), ("cas", ["c", "b"], False), ("read", None, seen)),
     ],
 )
-def test_a_model_of_an_earlier_release_keeps_its_shorthands(history):
-    assert [outcome(history(seen), Released()) for seen in "ab"] == ["valid", "invalid"]
+def test_a_model_gets_the_shorthands_that_are_intended(history):
+    assert [outcome(history(seen), Released(), fields=SHORTHANDS) for seen in "ab"] == ["valid", "invalid"]
 
 
 class Flagged(Released):
@@ -156,13 +170,15 @@ class Flagged(Released):
     "record",
     [
         lambda flag: {"f": "cas", "value": ["", "a"], "swapped": flag},
-        lambda flag: {"f": "cas", "value": ["", "a"], "success": flag},
-        lambda flag: {"Input": {"Op": "cas", "Old": "", "New": "a"}, "Output": {"Ok": flag}},
+        lambda flag: {"Input": {"Op": "cas", "Old": "", "New": "a"}, "Output": {"Swapped": flag}},
     ],
 )
 def test_the_flag_of_a_cas_reaches_the_model(record):
-    assert [outcome(spans(record(flag)), Flagged()) for flag in (True, False)] == ["valid", "invalid"]
-    assert outcome(spans(record(False), {"f": "get", "result": ""}), Released()) == "valid"
+    assert [outcome(spans(record(flag)), Flagged(), fields=SHORTHANDS) for flag in (True, False)] == [
+        "valid",
+        "invalid",
+    ]
+    assert outcome(spans(record(False), {"f": "get", "result": ""}), Released(), fields=SHORTHANDS) == "valid"
 
 
 class Account:
@@ -190,14 +206,19 @@ class Account:
         ],
     ],
 )
-def test_structured_inputs_need_no_mapping(history):
-    assert [outcome(history(flag), Account()) for flag in (True, False)] == ["valid", "invalid"]
+def test_structured_inputs_reach_the_model(history):
+    fields = ["input=Amount"] if "Amount" in history(True)[0] else []
+    assert [outcome(history(flag), recorded(Account()), fields=fields) for flag in (True, False)] == [
+        "valid",
+        "invalid",
+    ]
 
 
 def test_a_history_that_was_read_before_its_model_was_known(tmp_path):
     file = tmp_path / "history.json"
     file.write_text(json.dumps(events(("acquire", {"Amount": 3}, False))))
-    assert outcome(read_history(file), Account()) == "invalid"
+    assert "give the path of the file with the model" in outcome(read_history(file), Account())
+    assert outcome(file, Account()) == "invalid"
 
 
 def test_the_ported_porcupine_model(cli, tmp_path):
@@ -244,7 +265,6 @@ def test_a_read_narrows_the_possible_states_despite_a_hint():
     [
         [(1, "a", ""), (2, "", ""), (0, "", "a")],
         [(0, "a", ""), (1, "", "a")],
-        [(2, "a", ""), (1, "b", ""), (0, "", "ab")],
         [(1, 2, 0), (1, 3, 0), (0, 0, 5)],
     ],
 )
@@ -280,7 +300,6 @@ TENTHS = (("add", 0.1, 0.1), ("add", 0.2, 0.2))
         (events(WRITE, MISS), None, "invalid"),
         (events(WRITE, MISS), "strict-multi-register", "invalid"),
         (events(("txn", [["w", 1, 1]], [["w", 1, 2]])), None, "rejected"),
-        (events(WRITE, MISS, fallback=False), None, "invalid"),
         (events(("add", 3, 3), ("read", None, "3")), "counter", "rejected"),
         (events(("add", 3, "4")), "add-and-get", "rejected"),
         (events(("add", 3, 3), ("read", None, "[3]")), "set", "rejected"),

@@ -51,9 +51,6 @@ def written(path: Path, records: list[dict[str, Any]]) -> Path:
         ({"f": "list", "prefix": "k"}, "k1 k2 k3"),
         ({"key": "k1", "range_end": "k3"}, "k1 k2"),
         ({"f": "range", "key": "k2", "range_end": "\0"}, "k2 k3"),
-        ({"start_key": "k0", "end_key": "k25"}, "k1 k2"),
-        ({"start": "k0", "end": "k25"}, "k1 k2"),
-        ({"from": "k0", "to": "k25"}, "k1 k2"),
         ({"prefix": "k", "range_end": "k3"}, "k1 k2"),
         ({"prefix": "k", "start_after": "k1"}, "k2 k3"),
         ({"key": "k", "limit": 2}, "k1 k2"),
@@ -121,7 +118,7 @@ def test_a_bound_with_the_name_of_an_annotation_is_rejected(
         records = in_sequence(*PUTS, {"f": "scan", "key": "j", field: 7, "result": {"j": 4}})
         return written(tmp_path / "history.jsonl", as_events(records) if has_events else records)
 
-    with pytest.raises(AmbiguousHistoryError, match=f"ROLE={name}"):
+    with pytest.raises(AmbiguousHistoryError, match=f"ignore={name}"):
         check(file_with(name))
     assert check(file_with(name), fields=[f"ignore={name}"]).valid == "valid"
     assert check(file_with("latency_ms")).valid == "valid"

@@ -47,55 +47,8 @@ def go_cas(old, new, **output):
 
 
 @pytest.mark.parametrize(
-    ("lines", "valid"),
-    [
-        (spans(put("a", ok=True), put("b", ok=False), get("a", ok=True)), "valid"),
-        (spans(put("a", result="ok"), put("b", result="fail"), get("b", result="ok")), "invalid"),
-        (spans(put("a", ok=1), put("b", ok=0), get("a", ok=1)), "valid"),
-        (spans({"op": "add", "value": 5}, {"op": "contains", "value": 5, "found": False}), "invalid"),
-        (events(("acquire", None, {"value": True}), ("acquire", None, {"value": False})), "valid"),
-        (events(("write", 1, {}), ("cas", None, {}, {"old": 1, "new": 2}), ("read", 2, {})), "valid"),
-        (spans(go("add", 5, Value=0), go("add", 5, Value=5), go("add", 5, Value=10)), "valid"),
-        (spans(put("ok"), get(None, result="ok")), "valid"),
-        (spans(go("put", "a"), go_cas("z", "b", Swapped=False), go("get", Value="a")), "valid"),
-        (
-            spans(go("put", "a", Ok=False), go_cas("a", "b", Ok=False), go("get", Value="a", Ok=False)),
-            "invalid",
-        ),
-        (spans(go("put", "a", Ok=False), go_cas("a", "b", Ok=True), go("get", Value="b", Ok=False)), "valid"),
-        (spans(go(1, "a", Err="OK"), go(0, Value="", Err="ErrNoKey")), "invalid"),
-        (spans(put(0), {"op": "delete", "key": "x"}, get(0, found=False)), "valid"),
-        (spans(put(0), get(0, found=False)), "invalid"),
-        (spans(put("a"), {"op": "delete", "key": "x"}, get("")), "valid"),
-        (spans(put("a"), {"op": "get", "key": "x", "seen": "a"}), "valid"),
-        (spans(go("add", 1, Value=1), go("add", 1, Value=2), go("add", 1, Value=2)), "invalid"),
-        (spans(go(1, "a", version=0, Err="OK"), go(1, "b", version=0, Err="OK")), "invalid"),
-        (spans(go(1, "a", version=0, Err="OK"), go(1, "b", version=1, Err="ErrVersion")), "invalid"),
-        (
-            spans(go(1, "a", version=0, Err="ErrMaybe"), go(0, version=0, Value="a", Version=1, Err="OK")),
-            "valid",
-        ),
-        (spans(go(1, "a", version=0, Err="OK"), go(0, version=0, Value="a", Version=2, Err="OK")), "invalid"),
-        (spans(go(0, version=0, Err="ErrNoKey"), go(1, "a", version=3, Err="ErrNoKey")), "valid"),
-        (events(("write", 1, {}), ("cas", [1, 2], {"value": False}), ("read", 1, {})), "invalid"),
-        (events(("write", 1, {}), ("write", 2, {}), ("read", 1, {}, {"process": "final"})), "invalid"),
-        (events(("write", 1, {}, {"process": "a"}), ("read", 1, {}, {"process": "b"})), "valid"),
-        ([{"splitbrain": "history", "initial": 0}, *events(("read", 0, {}))], "valid"),
-        ([{"initial": 0, "history": events(("read", 0, {}))}], "valid"),
-    ],
-)
-def test_a_field_whose_meaning_is_certain_is_used(lines, valid):
-    assert check(lines).valid == valid
-
-
-@pytest.mark.parametrize(
     ("lines", "mapping", "valid"),
     [
-        (
-            spans(put("a", good=True), put("b", good=False), get("a", good=True)),
-            "outcome=good:false=fail,*=ok",
-            "valid",
-        ),
         (spans({"op": "lock", "owner": "a"}, {"op": "unlock", "owner": "b"}), "argument=owner", "invalid"),
         (
             spans({"op": "lock", "token": 5}, {"op": "unlock"}, {"op": "lock", "token": 3}),
@@ -104,18 +57,9 @@ def test_a_field_whose_meaning_is_certain_is_used(lines, valid):
         ),
         (spans(*[{"op": "add", "value": 1, "now": n} for n in (1, 2, 2)]), "result=now", "invalid"),
         (spans({"op": "increment", "delta": 5}, {"op": "read", "value": 5}), "argument=delta", "valid"),
-        (spans(put("a"), put("b", prev="z"), get("b")), "old=prev", "invalid"),
         (spans(put("a", table="t"), get("a", table="u")), "key=table", "invalid"),
-        (spans(put("a", rc=0), put("b", rc=1), get("b", rc=0)), "outcome=rc:1=fail,*=ok", "invalid"),
         (spans(put("a", ok=True), put("b", ok=False), get("b", ok=True)), "outcome=ok:false=info", "valid"),
-        (spans(put("a", ok=True), get(None, ok=False)), "found=ok", "invalid"),
-        (spans(put("a"), put("b", errmsg="broken pipe"), get("a")), "error=errmsg", "valid"),
         (spans(put("a"), put("b", status="lost it"), get("a")), "outcome=status:lost_it=info", "valid"),
-        (
-            spans(go("put", "a", Won=False), go_cas("z", "b", Won=False)),
-            "outcome=output.won:false=mismatch,*=ok",
-            "valid",
-        ),
         (events(("write", 1, {}, {"reg": "x"}), ("read", 1, {}, {"reg": "y"})), "key=reg", "invalid"),
         (
             events(("write", 1, {}), ("write", 2, {"error": "timeout"}), ("read", 1, {})),
@@ -133,22 +77,14 @@ def test_a_field_that_could_change_the_verdict_is_refused_with_a_mapping(lines, 
 
 
 def test_values_that_no_mapping_can_use_are_refused():
-    with pytest.raises(HistoryError, match="in the write's invocation too"):
+    with pytest.raises(HistoryError, match="no write is invoked with a value"):
         check(events(("write", None, {"value": 5}), ("read", 5, {})))
     appended = spans(go("put", "a"), go("append", "b", Value="zzz"))
-    with pytest.raises(HistoryError, match="the result of each append"):
-        check(appended, strict=True)
+    with pytest.raises(HistoryError, match=r'the append on .* returns "zzz"'):
+        check(appended)
     assert check(appended, fields=["ignore=results"]).valid == "valid"
     headed = [{"splitbrain": "history", "author": "me"}, *events(("write", 1, {}))]
     assert check(headed).notes == ('the check ignored the field "author" of the header',)
-
-
-def test_an_unused_field_is_noted_and_can_be_ignored():
-    lines = spans(put("a", latency=3, size=10), get("a", latency=4, size=12))
-    assert check(lines).notes == ('the check ignored the field "latency", the field "size"',)
-    assert check(lines, fields=["ignore=latency,size"]).notes == ()
-    doubtful = spans(put("a", good=False), get("a", good=True))
-    assert check(doubtful, fields=["ignore=good"]).valid == "valid"
 
 
 @pytest.mark.parametrize("form", ["jsonl", "edn"])
@@ -164,7 +100,9 @@ def test_fast_readers_see_a_field_that_appears_late(form):
             f"{', :ok false' * ('ok' in line)}}}\n".replace("null", "nil")
             for line in lines
         )
-    assert check(parse_history(text.encode())).valid == "valid"
+    with pytest.raises(HistoryError, match="outcome=ok:false=fail"):
+        parse_history(text.encode())
+    assert check(parse_history(text.encode(), fields=["outcome=ok:false=fail"])).valid == "valid"
 
 
 @pytest.mark.parametrize(
@@ -174,7 +112,7 @@ def test_fast_readers_see_a_field_that_appears_late(form):
         ("key", "is not ROLE=FIELD"),
         ("outcome=op:put=great", "great is not an outcome"),
         ("key=missing", "'missing', but no record has that field.* are client"),
-        ("outcome=size", "size = 10, which is not a known outcome"),
+        ("outcome=size", "size 10, which is not a known outcome"),
     ],
 )
 def test_a_wrong_mapping_is_explained(mapping, message):
@@ -192,7 +130,7 @@ def test_a_named_process_counts_in_lines_from_memory():
     verdict = check(lines)
     assert (verdict.valid, verdict.notes[-1]) == (
         "invalid",
-        "the check ignored 2 lines of the non-client process admin",
+        "the check ignored the lines of the non-client process admin",
     )
 
 
@@ -233,7 +171,6 @@ def shuffled(lines, name, order):
         (events(("write", 1, {"type": "info"})), True),
         (events(("write", 1, {}), ("read", None, {}, {"process": "final"})), True),
         (events(("write", 1, {}), ("read", None, {}, {"process": "7"})), True),
-        (events(("write", 1, {"ok": True}, {"latency": 3}), ("read", None, {"result": 1})), True),
         (events(("get", "", {}), ("put", "a", {}), ("get", "a", {})), True),
         (shuffled(STALE, "index", [0, 1, 4, 5, 2, 3]), False),
         (shuffled(FRESH, "index", [2, 3, 0, 1]), False),
@@ -267,21 +204,3 @@ def test_online_takes_a_mapping():
     assert check_stream(data, "h", fields=["ignore=reg"]).valid == "valid"
     with pytest.raises(HistoryError, match="needs the whole history"):
         check_stream(data, "h", fields=["outcome=reg"])
-
-
-@pytest.mark.parametrize("good_writes", [0, 1, 5])
-@pytest.mark.parametrize(
-    ("name", "success", "failure"),
-    [
-        ("http", 200, 409),
-        ("phase", "committed", "rolled_back"),
-        ("grpc_code", 0, 14),
-        ("server_status", "green", "red"),
-        ("reply", "accepted", "not_leader"),
-    ],
-)
-def test_a_read_of_a_write_that_may_have_failed_is_not_valid(name, success, failure, good_writes):
-    writes = [put(n, **{name: success}) for n in range(good_writes)]
-    lines = spans(*writes, put(99, **{name: failure}), get(99, **{name: success}))
-    with pytest.raises(HistoryError, match=f"--field '?(outcome|error)={name}"):
-        check(lines)

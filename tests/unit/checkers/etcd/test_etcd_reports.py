@@ -12,14 +12,13 @@ from splitbrain.checkers.etcd import replay
 from splitbrain.checkers.etcd.check import check_etcd
 from splitbrain.checkers.interpret import etcd
 from splitbrain.checkers.interpret.files import write_history
-from splitbrain.checkers.interpret.parsed_origin import parsed_history
 from tests.support.etcd_reports import COMPACTED, FUTURE, Server, generate, is_linearizable, put, txn, write
 from tests.tiers import cases
 
 
 def verdict_of(operations, watches=(), **options):
     located = ([etcd.Located(one, "record") for one in records] for records in (operations, watches))
-    return check_etcd(parsed_history(etcd.read_report(*located, "report"), "report", "auto"), **options)
+    return check_etcd(etcd.read_report(*located, "report"), **options)
 
 
 def sequential(*requests):

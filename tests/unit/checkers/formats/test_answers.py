@@ -6,7 +6,8 @@ import pytest
 
 from splitbrain.checkers import HistoryError, parse_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.interpret.native import decode_line
+from splitbrain.checkers.interpret.options import NO_MAPPING
+from splitbrain.checkers.interpret.stream import LineReader
 
 WRITE = [{"process": 0, "type": kind, "f": "write", "value": 1} for kind in ("invoke", "ok")]
 
@@ -55,8 +56,11 @@ def test_a_result_that_is_no_answer():
     """A word that says how it ended, and what stands beside a value; the result of a write is kept."""
     read = {"process": 1, "type": "invoke", "f": "read", "value": None}
     rows = [read, read | {"type": "ok", "result": "ok"}, *WRITE[:1], WRITE[1] | {"value": None, "result": 5}]
+    history = parse_history(as_lines(rows).encode(), fields=["assume=irrelevant-results"])
+    assert [o.result for o in history.operations] == [None, 5]
     rows += [read, read | {"type": "ok", "value": 1, "result": 3}]
-    assert [o.result for o in parse_history(as_lines(rows).encode()).operations] == [None, 5, 1]
+    with pytest.raises(HistoryError, match="--field result=result"):
+        parse_history(as_lines(rows).encode())
 
 
 def test_an_answer_beside_its_key():
@@ -91,14 +95,14 @@ def test_the_names_of_an_answer_are_read_alike(name):
     ]
     assert check(rows).valid == check(parse_history(as_lines(rows).encode())).valid == "valid"
     assert check(parse_history(as_lines([*rows[:-1], rows[-1] | {name: 1}]).encode())).valid == "invalid"
-    with pytest.raises(HistoryError, match="no line has a field named value"):
+    with pytest.raises(HistoryError, match="has no value"):
         outcome(("write", {name: 5}, None), ("read", {}, 5))
 
 
 def test_an_answer_in_a_single_line():
     """As a check reads it while the file grows."""
     raw = b'{"index":3,"time_ns":5,"process":1,"type":"ok","f":"read","result":7}\n'
-    op, timed = decode_line(raw, 4, "h", 3)
+    op, timed = LineReader("h", NO_MAPPING).read(4, raw)
     assert (op.value, op.index, op.time_ns, timed) == (7, 3, 5, True)
 
 
@@ -125,8 +129,8 @@ SPANS = "client,op,key,value,start,end,status\n0,write,x,1,0,5,ok\n0,write,x,2,6
 @pytest.mark.parametrize(
     ("word", "old", "new"),
     [
-        *((word, "invalid", "valid") for word in ("ok", "OK", "success", "succeeded", "200", "true", "")),
-        *((word, "valid", "invalid") for word in ("fail", "failed", "Failure", "rejected", "false")),
+        *((word, "invalid", "valid") for word in ("ok", "OK", "success", "succeeded", "200", "true")),
+        *((word, "valid", "invalid") for word in ("fail", "failed", "Failure", "rejected")),
         *((word, "valid", "valid") for word in ("info", "error", "timeout", "timed out", "unknown")),
     ],
 )
@@ -138,6 +142,7 @@ def test_words_for_how_it_ended(word, old, new):
 
 def test_a_word_that_nobody_knows():
     with pytest.raises(
-        HistoryError, match='row 3 has the status "fialed", which is not a known outcome: write ok, fail'
+        HistoryError,
+        match='row 3 has the status "fialed", which is not a known outcome: give --field outcome=status:fialed=info',
     ):
         parse_history((SPANS % ("fialed", 1)).encode())

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from splitbrain import HistoryError, check
+from splitbrain import check
 from splitbrain.harness.cli import main
 from tests.support.layouts import LAYOUTS, completed, text_of
 
@@ -74,19 +74,6 @@ def test_a_folder_gets_one_draft(tmp_path, capsys, options):
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(TABLE)
     assert output_of(capsys, tmp_path, *options).count("def convert") == 1
-
-
-def test_the_result_of_a_converted_commit_is_asked_about():
-    statements = [("begin", None, None), ("write", 1, 1), ("commit", None, 0)]
-    statements += [("begin", None, None), ("write", 2, 2), ("commit", None, -1), ("read", None, 1)]
-    operations = []
-    for time, (f, value, result) in enumerate(statements):
-        key = "x" if f in ("read", "write") else None
-        times = {"start": 2 * time, "end": 2 * time + 1}
-        operations.append({"process": 0, "f": f, "key": key, "value": value, "result": result} | times)
-    with pytest.raises(HistoryError, match='the type "fail"'):
-        check(operations, convert=dict)
-    assert check(operations, convert=dict, fields=["assume=irrelevant-results"]).valid == "invalid"
 
 
 def test_a_converted_transaction_survives_a_read_that_timed_out():

@@ -128,7 +128,6 @@ def test_values_are_taken_as_clients_of_databases_answer():
             "line 0 .*b'3' is a value of type bytes",
         ),
         ([{"process": 0, "f": "read"}], "has no field `type`"),
-        ([line | {"value": None, "val": 3} for line in dicts(3)], "no line has a field named value"),
         (io.BytesIO(gzip.compress(json.dumps(dicts(3)).encode())[:-12]), "is truncated; give its path"),
         (io.StringIO("hello"), "unrecognized history format"),
     ],

@@ -205,8 +205,8 @@ def test_a_cut_last_line_is_a_note():
     ("line", "message"),
     [
         (b'{"process":0,"type":"invoke"', "line 2"),
-        (b'{"process":0,"type":"begin","f":"read"}', "line 2 is not a history event .*'begin'"),
-        (b'{"process":0,"type":"invoke"}', "line 2 .*required field `f`"),
+        (b'{"process":0,"type":"begin","f":"read"}', "line 2 has the type 'begin'"),
+        (b'{"process":0,"type":"invoke"}', "line 2 does not name its operation"),
         (b'{"process":0,"type":"invoke","f":"read"} x', "line 2, column 43"),
         (b"[1,2]", "line 2 .*got `array`"),
         (

@@ -43,10 +43,6 @@ def test_outcomes_in_the_result_leave_the_results_of_reads_and_scans():
 def test_writes_that_return_their_own_values_do_not_pass_as_returning_the_previous():
     log = [{"f": "put", "key": "x", "value": value, "result": value} for value in "pq"]
     assert verdict_of(log, "records", "kv", strict=True)
-    with pytest.raises(HistoryError, match="not the previous one"):
-        verdict_of(log, "records", "kv-with-results")
-    with pytest.raises(HistoryError, match="--assume previous-values"):
-        verdict_of(log, "records", "kv-with-results", fields=["result=result"])
     declared = ["assume=previous-values"]
     assert verdict_of(log, "records", "kv-with-results", fields=declared).valid == "invalid"
     log[0]["result"], log[1]["result"] = None, "p"

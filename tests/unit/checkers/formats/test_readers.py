@@ -144,8 +144,7 @@ def test_another_encoding_gets_one_message(tmp_path, encoding, stored, notation)
 @pytest.mark.parametrize("notation", ["lines", "EDN", "CSV"])
 def test_lines_that_end_in_carriage_returns_are_not_read_as_one(tmp_path, notation):
     (tmp_path / "h").write_bytes(TEXTS[notation].replace("\n", "\r").encode())
-    with pytest.raises(HistoryError, match="carriage returns"):
-        read_history(tmp_path / "h")
+    assert read_history(tmp_path / "h").operations == parse_history(TEXTS[notation].encode()).operations
 
 
 def test_zstd(tmp_path):
@@ -191,15 +190,16 @@ SORTED = {
     "write", [as_lines, lambda rows: "\n".join(map(edn, rows)), json.dumps], ids=["jsonl", "edn", "json"]
 )
 def test_lines_that_were_sorted(given, key, write):
-    """The order of events is put back, and a note says so."""
+    """An index puts the events back in order, with a note. Times do so on request."""
     without = {"index": ("time_ns",), "time_ns": ("index",), "time": ("index",)}[given]
     rows = objects(*without, rename={"time_ns": given}.items())
     numbered = sorted(
         ((row, place) for place, row in enumerate(rows)), key=lambda pair: key(pair[0] | {"index": pair[1]})
     )
-    history = parse_history(write([row for row, _ in numbered]).encode())
+    order = "auto" if given == "index" else "time"
+    history = parse_history(write([row for row, _ in numbered]).encode(), order=order)
     assert [one[:6] for one in told(history)] == [one[:6] for one in EXPECTED]
-    assert any("the file has them out of order" in note for note in history.notes)
+    assert any("the file has them out of order" in note for note in history.notes) == (given == "index")
 
 
 def test_newest_first_with_equal_times():
@@ -210,11 +210,13 @@ def test_newest_first_with_equal_times():
 
 
 def test_times_of_several_clocks():
-    """Lines that are in order stay so, though a time goes back a little; an option says what counts."""
+    """If a time goes back, an option says what counts."""
     rows = objects("index", "time_ns")
     times = [1, 5, 4, 6, 8, 7, 9, 10]
     text = as_lines([row | {"time": time} for row, time in zip(rows, times, strict=True)]).encode()
-    assert [one[:6] for one in told(parse_history(text))] == [one[:6] for one in EXPECTED]
+    with pytest.raises(HistoryError, match=r"give --order time if .* or --order lines if"):
+        parse_history(text)
+    assert [one[:6] for one in told(parse_history(text, order="lines"))] == [one[:6] for one in EXPECTED]
     assert [op.time_ns for op in parse_history(text, order="time").lines] == sorted(times)
     with pytest.raises(HistoryError, match="not every line has a unique index"):
         parse_history(text, order="index")
@@ -490,7 +492,9 @@ def test_a_cut_table_gives_no_verdict():
         is_answered = "1,ok,read,42," in rows[:end]
         assert (found == "valid") is (is_answered and (not last or last.count(",") == 4)), rows[:end]
     short = "process,type,f,value\n0,invoke,write,42\n0,ok,write,42\n1,invoke,read,\n1,ok,read,4"
-    assert check(parse_history(short.encode())).valid == "invalid"
+    with pytest.raises(HistoryError, match="may be cut"):
+        check(parse_history(short.encode()))
+    assert check(parse_history(f"{short}\n".encode())).valid == "invalid"
     assert check(parse_history(f"{short}2".encode())).valid == "valid"
 
 
@@ -503,7 +507,7 @@ def test_a_header_as_other_programs_write_it():
             assert check(parse_history(text.encode())).valid == "valid"
     table = "Process,Type,F,Value,Time Ns\n0,invoke,read,,5\n0,ok,read,,%s\n"
     assert parse_history((table % "7").encode()).timed
-    with pytest.raises(HistoryError, match="give an integer"):
+    with pytest.raises(HistoryError, match="more than one way"):
         parse_history((table % '"1,005"').encode())
 
 
@@ -581,9 +585,9 @@ def test_a_table_without_its_header():
 )
 def test_values_under_another_name(text):
     """Nulls that are written and read would agree with any model."""
-    with pytest.raises(HistoryError, match="no line has a field named value"):
+    with pytest.raises(HistoryError, match=r"has no value|no write is invoked with a value"):
         parse_history(text.encode())
-    with pytest.raises(HistoryError, match="no line has a field named value"):
+    with pytest.raises(HistoryError, match=r"has no value|no write is invoked with a value"):
         parse_history(text.replace("result", "content").encode())
     reads = [row for row in objects() if row["f"] == "read"]
     assert len(parse_history(as_lines(reads[:1]).encode()).operations) == 1

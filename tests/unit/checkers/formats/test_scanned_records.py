@@ -62,7 +62,7 @@ def test_records_are_scanned(form, layout, read, expected, monkeypatch):
 def test_a_late_record_can_contradict_the_numeric_codes():
     rows = records(porcupine_record, "é") + records(porcupine_record, "é")
     rows[-1]["Input"]["Value"] = "c"
-    with pytest.raises(HistoryError, match="code 0 has an argument"):
+    with pytest.raises(HistoryError, match="line 6 has the argument"):
         parse_history(as_lines(rows).encode())
 
 

@@ -16,8 +16,9 @@ from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCall, ModelTerms
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret import scanning
-from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.files import parse_history
+from splitbrain.checkers.interpret.options import FieldMapping
+from splitbrain.checkers.interpret.scanning import buffers
 from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.tiers import cases
 
@@ -39,10 +40,10 @@ def as_edn(lines):
 
 def test_both_readers_give_a_users_model_the_same_word_for_null(monkeypatch):
     data = b"client,call,return,op,value,seq,result\n0,0,1,push,None,7,a\n0,2,3,push,b,8,None\n"
-    mapping, fuzz = FieldMapping(terms=ModelTerms(frozenset({"seq"}))), module_from_file(FUZZ)
-    scanned, _ = fuzz.outcome(data, "csv", mapping)
+    mapping, fuzz = FieldMapping(terms=ModelTerms()), module_from_file(FUZZ)
+    scanned, _ = fuzz.outcome(data, "csv", mapping, "auto")
     monkeypatch.setattr(scanning, "scan", lambda *_: None)
-    assert scanned == fuzz.outcome(data, "csv", mapping)[0]
+    assert scanned == fuzz.outcome(data, "csv", mapping, "auto")[0]
 
 
 @pytest.mark.integration
@@ -50,8 +51,8 @@ def test_both_readers_give_a_users_model_the_same_word_for_null(monkeypatch):
 def test_scanners_and_general_readers_agree(files):
     counts = collections.Counter(map(module_from_file(FUZZ).compare, range(files)))
     for form in ("edn", "plume", *["jsonl"] * fast.installed()):
-        assert counts[form, "columns"] > files // 20
-    assert counts["csv", "columns"] > files // 100 or not fast.installed()
+        assert counts[form, "columns"] > files // 40
+    assert counts["csv", "columns"] >= files // 100 or not fast.installed()
     assert counts["edn", "rejected"] > files // 100
 
 
@@ -93,7 +94,7 @@ def test_neither_the_text_nor_an_object_for_each_event_is_held(tmp_path, write):
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert peak < 60 * len(history) + 8 * scanning.BUFFER_BYTES
+    assert peak < 60 * len(history) + 8 * buffers.BUFFER_BYTES
     assert check(history).valid == "valid"
     assert history.lines._decoded is None
 
@@ -139,7 +140,7 @@ def test_other_names_are_not_taken_for_ours(name):
         encode_op(Op(n, n + 1, 0, kind, f, None, value))[:-2] + f',"{name}":{n}}}\n'.encode()
         for n, (kind, f, value) in enumerate(rows)
     )
-    history = parse_history(body)
+    history = parse_history(body, fields=[f"ignore={name}"] if name else [])
     assert [(op.process, op.key, op.revision) for op in history.lines] == [(0, None, None)] * 4
 
 

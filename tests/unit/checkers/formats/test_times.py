@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import HistoryError, parse_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.interpret.order.times import NoTimeError, column_of, moments
+from splitbrain.checkers.interpret.times import NoTimeError, moments, time_role
 
 #: The last read is stale; the lines are sorted by process.
 ROWS = (
@@ -67,7 +67,7 @@ SPELLINGS = {
 @pytest.mark.parametrize("spell", SPELLINGS.values(), ids=SPELLINGS)
 def test_spellings(spell, write):
     """The wrong history is found, however its times are written."""
-    history = parse_history(write(written(spell)))
+    history = parse_history(write(written(spell)), order="time")
     assert [op.process for op in history.lines] == [0, 0, 1, 1, 0, 0, 1, 1]
     assert check(history).valid == "invalid"
 
@@ -76,30 +76,28 @@ def test_spellings(spell, write):
 @pytest.mark.parametrize("name", ["timestamp", "ts", "time_ms", "Timestamp", "timeMs", "ts_us"])
 def test_names(name, write):
     """The column may have another name, and a unit in it."""
-    history = parse_history(write(ROWS, name))
+    history = parse_history(write(ROWS, name), order="time")
     assert check(history).valid == "invalid"
     unit = {"time_ms": 10**6, "timeMs": 10**6, "ts_us": 1000}.get(name, 1)
     assert history.lines[-1].time_ns - history.lines[0].time_ns == 85 * unit
 
 
 def test_a_name_with_a_unit_in_brackets():
-    assert check(parse_history(as_csv(ROWS, "time (ms)"))).valid == "invalid"
-    assert column_of("timeout") is None
-    assert column_of("time_ns") is None
+    assert check(parse_history(as_csv(ROWS, "time (ms)"), order="time")).valid == "invalid"
+    assert time_role("timeout") is None
 
 
 @pytest.mark.parametrize("write", [as_csv, as_lines, as_edn])
 def test_a_time_that_is_missing(write):
-    """Nobody knows where the line belongs; what the other times do not contradict is taken, with a note."""
+    """What the other times do not contradict is taken."""
     rows = [(None, *row) if time == 80 else (time, *row) for time, *row in ROWS]
     place = {as_csv: "row 5", as_lines: "line 4", as_edn: "line 4"}[write]
-    with pytest.raises(HistoryError, match=f"{place} has no time; .*--order lines"):
-        parse_history(write(rows))
+    with pytest.raises(HistoryError, match=f"missing on 1 of 8 lines .first on {place}"):
+        parse_history(write(rows), order="time")
     assert parse_history(write(rows), order="lines").lines[3].process == 0
     in_order = sorted(rows, key=lambda row: row[0] or 80)
     history = parse_history(write(in_order))
     assert [op.process for op in history.lines] == [0, 0, 1, 1, 0, 0, 1, 1]
-    assert "the time is missing on 1 of 8 lines" in history.notes[0]
     assert check(history).valid == "invalid"
 
 
@@ -131,7 +129,7 @@ def test_notes_need_no_time():
     """What a nemesis did counts for nothing."""
     note = (None, "nemesis", "info", "kill", None)
     for rows in ([note, *ROWS], [*ROWS, note]):
-        assert check(parse_history(as_csv(rows))).valid == "invalid"
+        assert check(parse_history(as_csv(rows), order="time")).valid == "invalid"
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ def on_columns(events):
         Op(n, n + 1, process, kind, f, "k", value, error, None, revision)
         for n, (_, process, kind, f, value, error, revision) in enumerate(sorted(events, key=lambda e: e[0]))
     ]
-    history = parse_history(b"".join(map(encode_op, lines)))
+    history = parse_history(b'{"splitbrain": "history"}\n' + b"".join(map(encode_op, lines)))
     assert history.operations == History(lines, timed=True).operations
     return history
 

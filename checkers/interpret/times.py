@@ -26,9 +26,8 @@ from typing import Any, NamedTuple
 from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.history import collector_paused
 from splitbrain.checkers.history.values import freeze, number, show
-from splitbrain.checkers.interpret.records import field_of, is_blank
 
-_UNITS = {
+UNITS_NS = {
     **dict.fromkeys(("ns", "nanos", "nanosecond", "nanoseconds"), 1),
     **dict.fromkeys(("us", "µs", "μs", "micros", "microsecond", "microseconds"), 10**3),
     **dict.fromkeys(("ms", "msec", "millis", "millisecond", "milliseconds"), 10**6),
@@ -36,9 +35,7 @@ _UNITS = {
     **dict.fromkeys(("m", "min", "minute", "minutes"), 60 * 10**9),
     **dict.fromkeys(("h", "hour", "hours"), 3600 * 10**9),
 }
-_ANY_UNIT = "|".join(sorted(_UNITS, key=len, reverse=True))
-#: Names of the column of times, and a unit after them: ``time_ms``, ``Time (ms)``, ``timestampMs``.
-_NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "date_time")
+_ANY_UNIT = "|".join(sorted(UNITS_NS, key=len, reverse=True))
 #: A time with a larger decimal exponent is rejected.
 _EXPONENT_MAX = 100
 #: As seconds since 1970, this is the year 2096.
@@ -46,18 +43,18 @@ _SECONDS_MAX = 4 * 10**9
 #: As seconds, this is a history of almost four months; as nanoseconds, of 10 ms.
 _SPAN_SECONDS_MAX = 10**7
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
-_TIME_NAME = lazy_pattern(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
-
-#: The names of call and return times: ``call``, ``start_ms``, ``completedAt``, ``End time (s)``. If a record has
-#: several, the one that is listed first is used.
-_CALLS = ("call", "called", "start", "started", "begin", "began", "invoke", "invoked")
-_RETURNS = (
-    "return", "returned", "ret", "end", "ended", "complete", "completed", "finish", "finished", "respond", "responded",
-)  # fmt: skip
-_CALL_OR_RETURN_NAME = lazy_pattern(
-    rf"({'|'.join((*_CALLS, *_RETURNS))})(?:_?(?:at|time|timestamp))?{_UNIT_OF_NAME}"
-)
-_DURATION_NAME = lazy_pattern(rf"(duration|dur|latency|elapsed|took)(?:_?time)?{_UNIT_OF_NAME}")
+#: The names of times and durations, by precedence, and what may follow them before a unit: ``start_ms``,
+#: ``completedAt``, ``End time (s)``. The last names of returns may also stand for results.
+_NAMES = {
+    "call": ("call|called|start|started|begin|began|invoke|invoked", "at|time|timestamp"),
+    "return": (
+        "end|ended|finish|finished|complete|completed|respond|responded|return|returned|ret",
+        "at|time|timestamp",
+    ),
+    "duration": ("duration|dur|latency|elapsed|took", "time"),
+    "time": ("time|timestamp|time_stamp|@timestamp|ts|datetime|date_time|logged|wall_time|wall_clock", "at"),
+}
+_STEMS = tuple(stem for stems, _ in _NAMES.values() for stem in stems.split("|"))
 
 _NUMBER = lazy_pattern(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA = lazy_pattern(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
@@ -92,27 +89,6 @@ class NoTimeError(ValueError):
         self.place = place
 
 
-class Column(NamedTuple):
-    """The name of a column of times, and its unit in nanoseconds; 0 if the name has no unit."""
-
-    name: str
-    unit: int = 0
-
-
-class End(NamedTuple):
-    """A column with the times of calls or of returns.
-
-    Attributes:
-        is_call: whether it has the calls.
-        rank: its precedence among such columns; the lowest is used.
-        unit: in nanoseconds; 0 if the name has no unit.
-    """
-
-    is_call: bool
-    rank: int
-    unit: int
-
-
 class _Time(NamedTuple):
     """A parsed time.
 
@@ -127,57 +103,60 @@ class _Time(NamedTuple):
     zone: int | str | None = None
 
 
-@lru_cache(1 << 10)
-def column_of(name: str) -> Column | None:
-    """Return the column if the name is that of an event's time, other than the native ``time_ns``.
-
-    >>> column_of("time_(ms)"), column_of("timeout")
-    (Column(name='time_(ms)', unit=1000000), None)
-    """
-    match = None if name == "time_ns" else _TIME_NAME.fullmatch(field_of(name))
-    return None if match is None else Column(name, _unit_of(match))
+class _Name(NamedTuple):
+    role: str | None = None
+    precedence: int = 0
+    unit: int = 0
 
 
 @lru_cache(1 << 10)
-def end_of(name: str) -> End | None:
-    """Return the column if the name is that of an operation's call or return time.
+def _parse_name(name: str) -> _Name:
+    for role, (stems, endings) in _NAMES.items():
+        match = re.fullmatch(rf"({stems})(?:_?(?:{endings}))?{_UNIT_OF_NAME}", name)
+        if match is not None:
+            rank = 0 if name == "time_ns" else 1 + 2 * stems.split("|").index(match[1]) + (name != match[1])
+            return _Name(role, rank, UNITS_NS.get(match[2] or match[3], 0))
+    return _Name()
 
-    >>> end_of("completedat(ms)")
-    End(is_call=False, rank=6, unit=1000000)
+
+def time_role(name: str) -> str | None:
+    """Return ``call``, ``return``, ``duration`` or ``time`` for the name of such a field.
+
+    >>> time_role("completedat(ms)"), time_role("latency_us"), time_role("timeout")
+    ('return', 'duration', None)
     """
-    match = _CALL_OR_RETURN_NAME.fullmatch(name)
-    if match is None:
-        return None
-    word = match.group(1)
-    words = _CALLS if word in _CALLS else _RETURNS
-    return End(words is _CALLS, words.index(word), _unit_of(match))
+    return _parse_name(name).role if name.startswith(_STEMS) else None
 
 
-@lru_cache(1 << 10)
-def duration_of(name: str) -> Column | None:
-    """Return the column if the name is that of an operation's duration.
+def precedence(name: str) -> int:
+    """Return a number that is lowest for the field that is used, if several have one `time_role`."""
+    return _parse_name(name).precedence
 
-    >>> duration_of("latency_us"), duration_of("timeout")
-    (Column(name='latency_us', unit=1000), None)
+
+def unit_of(name: str) -> int:
+    """Return the unit in the name of a time, in nanoseconds; 0 if it has none.
+
+    >>> unit_of("time_(ms)"), unit_of("took_us"), unit_of("sent_ms"), unit_of("start")
+    (1000000, 1000, 1000000, 0)
     """
-    match = _DURATION_NAME.fullmatch(name)
-    return None if match is None else Column(name, _unit_of(match))
+    if time_role(name) is not None:
+        return _parse_name(name).unit
+    return UNITS_NS[name.rpartition("_")[2]] if re.search("_[mun]?s$", name) else 0
 
 
-def holds_times(name: str) -> bool:
-    """Whether the name is that of a time or a duration."""
-    return any(find(name) is not None for find in (column_of, end_of, duration_of))
+def is_blank(value: Any) -> bool:
+    """Whether a numeric field is empty: null, or a text without digits such as ``n/a``."""
+    if value is None or type(value) is int or isinstance(value, float):
+        return value is None
+    return not any(map(str.isdigit, str(value)))
 
 
-def _unit_of(match: re.Match[str]) -> int:
-    """Return the unit in a column's name, in nanoseconds; 0 if it has none."""
-    return _UNITS.get(match.group(2) or match.group(3), 0)
-
-
-def columns_in(names: Iterable[str]) -> list[Column]:
-    """Return the time columns among these names, ``time`` first."""
-    found = [column for column in map(column_of, names) if column is not None]
-    return sorted(found, key=lambda column: (column.name != "time", column.name))
+def kind_of_times(times: Iterable[Any]) -> type:
+    """Return `str` for dates and texts with units, `float` if there are fractions, and else `int`."""
+    kinds = {type(as_number(time)) for time in times if not is_blank(time)}
+    if str in kinds:
+        return str
+    return int if kinds <= {int} else float
 
 
 def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
@@ -346,7 +325,7 @@ def _parse_text(text: str) -> _Time | None:
         return _Time("number", (number(text),))
     if _DURATION.fullmatch(text):
         parts = re.findall(_PART, text)
-        return _Time("duration", (sum(int(Decimal(count) * _UNITS[unit]) for count, unit in parts),))
+        return _Time("duration", (sum(int(Decimal(count) * UNITS_NS[unit]) for count, unit in parts),))
     days = _parse_day(text)
     return _Time("date", days) if days else None
 

@@ -1,0 +1,134 @@
+"""A record with its roles, and the *habits* of a recorder: what it does on some records, and so omits on others.
+
+    the file has                                so on another record
+    a write that returns its previous value     a write without a result found no value
+    a read with ``found: true``                 a read without that flag found none, since Go omits false
+    a write of the word "timeout"               a read of that word returns a value, and no outcome
+
+*Padding* is the zero or the empty string that Go writes into a field that was never set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import READS, WRITES, OpType
+from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.interpret.layout import Cells, Row
+from splitbrain.checkers.interpret.names import word
+from splitbrain.checkers.interpret.words import is_observing, is_outcome_word
+
+
+class Shape(msgspec.Struct, gc=False):
+    """One of `Records.shapes`. In a message, it stands for its position, such as ``line 7``.
+
+    Attributes:
+        type: ``invoke``, or the outcome that an event states; None for a whole record, or a return that states none.
+        f: the name of its operation.
+    """
+
+    number: int
+    where: Where
+    cells: Cells
+    row: Row
+    type: OpType | None = None
+    f: str = ""
+
+    def __str__(self) -> str:
+        return self.where(self.number)
+
+
+class Entry(msgspec.Struct, gc=False):
+    """What a record says: an event or a whole operation, without its process and its times.
+
+    Attributes:
+        argument: the value of the invocation.
+        result: the value of the completion.
+        is_unexplained: whether it has a result of its own, which may say that it had no effect.
+    """
+
+    type: OpType
+    f: str
+    key: Any
+    argument: Any = None
+    result: Any = None
+    error: str | None = None
+    is_unexplained: bool = False
+
+
+def is_padding(value: Any) -> bool:
+    """Whether a value is 0 or the empty string."""
+    return type(value) in (int, str) and not value
+
+
+def response_of(shape: Shape) -> Any:
+    """Return what a record has as its result. That of an event may be its value."""
+    return shape.row.get("result", None if shape.type is None else shape.row.get("value"))
+
+
+def stored_value(row: Row) -> Any:
+    """Return the value that an update is given. Of several fields that may hold it, the others are padding."""
+    values = [value for role in ("new", "argument", "value") if (value := row.get(role)) is not None]
+    return next((value for value in values if not is_padding(value)), values[-1] if values else None)
+
+
+class Habits:
+    """The habits of one file. In a table, an empty cell is no field.
+
+    Attributes:
+        fs: the names of its operations.
+        written: the words, the padding and the false among the values that it stores.
+        with_results: the operations that have the field for results.
+        reporting: those that return more than an acknowledgment or padding there.
+        acknowledging: those that return ``OK`` or true.
+        finding: those whose flag ``found`` is ever true.
+    """
+
+    def __init__(self, shapes: Iterable[Shape], *, is_whole: bool, is_table: bool) -> None:
+        self.fs: set[str] = set()
+        self.written: set[Hashable] = set()
+        self.with_results: set[str] = set()
+        self.reporting: set[str] = set()
+        self.acknowledging: set[str] = set()
+        self.finding: set[str] = set()
+        self.flags_writes = self.reads_padding = self.pads_writes = self.stores_maps = self.has_text_keys = (
+            False
+        )
+        for shape in shapes:
+            self.fs.add(shape.f)
+            self.has_text_keys |= isinstance(shape.row.get("key"), str)
+            if (is_whole or shape.type == "invoke") and not is_observing(shape.f):
+                self._add_stored(stored_value(shape.row))
+            if shape.type != "invoke":
+                self._add_response(shape.f, shape.row, is_table=is_table)
+                response = response_of(shape)
+                if response is True or (is_outcome_word(response) and word(response) == "ok"):
+                    self.acknowledging.add(shape.f)
+        self.pads_writes &= self.reporting.isdisjoint(WRITES)
+
+    @property
+    def stores_padding(self) -> bool:
+        """Whether 0 or the empty string is stored as a value."""
+        return not self.written.isdisjoint((0, ""))
+
+    def _add_stored(self, value: Any) -> None:
+        self.stores_maps |= isinstance(value, dict)
+        if value is False or is_padding(value) or is_outcome_word(value):
+            self.written.add(hashable(value))
+
+    def _add_response(self, f: str, row: Row, *, is_table: bool) -> None:
+        result = row.get("result")
+        if result is not None or ("result" in row and not is_table):
+            self.with_results.add(f)
+        if result and result is not True and not is_outcome_word(result):
+            self.reporting.add(f)
+        if row.get("found") is True:
+            self.finding.add(f)
+        self.flags_writes |= f in WRITES and row.get("found") is not None
+        if is_padding(result):
+            self.pads_writes |= f in WRITES
+            self.reads_padding |= f in READS

@@ -1,0 +1,156 @@
+"""The table of names: the role that a field has if no option gives it one.
+
+    {"client": 1, "op": "get", "key": "x", "result": 7, "start": 3, "end": 4, "host": "a", "zone": "eu"}
+
+    client   op  key  result  start  end     host        zone
+    process  f   key  result  call   return  annotation  none, so the reader asks
+
+A *path* such as ``input.key`` names a field inside a request or a response. An *annotation* says how an operation was
+served, and never what it did or saw. To mend a misread file, add a name here, or let the reader ask.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any
+
+from splitbrain.checkers.interpret.times import time_role
+
+ANNOTATION = "annotation"
+#: The fields that may hold a map of further fields.
+REQUESTS, RESPONSES = ("input", "request", "args"), ("output", "response", "reply", "result", "answer")
+#: The roles of the fields whose values are copied into events.
+DATA_ROLES = frozenset({"key", "value", "argument", "result", "old", "new", "if_value", "if_match"})
+#: The roles of the fields that hold one of a few words.
+WORD_ROLES = frozenset({"f", "type", "kind", "outcome", "error", "found", "node", "final", "if_absent"})
+#: The roles of the fields that may name the client, by precedence.
+CLIENT_ROLES = ("process", "thread", "connection")
+SCAN_ROLES = tuple(
+    f"scan_{bound}"
+    for bound in ("prefix", "start", "after", "end", "last", "limit", "reverse", "more", "keys")
+)
+
+#: The names of each role, without underscores. `checkers.interpret.times` has those of times and durations.
+_NAMES = {
+    "process": "process client clientid processid",
+    "thread": "thread threadid worker workerid",
+    "connection": "connection connectionid conn connid session sessionid",
+    "type": "type event",
+    "f": "f op operation method",
+    "kind": "kind",  # the name of the operation, or in a list of events whether it is a call
+    "id": "id opid requestid reqid callid",
+    "index": "index",
+    "key": "key k",
+    "value": "value val v",
+    "argument": "arg argument input request args",
+    "result": "result output response reply answer",
+    "old": "old from expected",
+    "new": "new to",
+    "if_value": "ifvalue ifeq ifequal ifequals",
+    "if_match": "ifmatch",
+    "if_absent": "nx ifabsent ifnotexist ifnotexists onlyifabsent createonly",
+    "version": "expectedversion ifversion",
+    "ttl": "ttl",
+    "outcome": "status outcome statuscode httpstatus ok success succeeded applied committed acked acknowledged "
+    "swapped timeout timedout unknown indeterminate",
+    "error": "error err errormessage errormsg errmsg",
+    "found": "found exists",
+    "revision": "revision",
+    "final": "final final?",
+    "node": "node",
+    "txn": "txn tx trx xid transaction txnid txid trxid xactid transactionid",
+    "rows": "rows rowcount rowsaffected affectedrows affected",
+    "scan_prefix": "prefix keyprefix startswith",
+    "scan_start": "startkey fromkey rangestart lowerbound minkey gte",
+    "scan_after": "after startafter afterkey exclusivestartkey gt",
+    "scan_end": "rangeend before endexclusive lt",
+    "scan_last": "endinclusive lte",
+    "scan_limit": "limit maxkeys maxresults pagesize",
+    "scan_reverse": "reverse reversed descending desc order sortorder direction",
+    "scan_more": "more hasmore truncated istruncated",
+    "scan_keys": "keys",
+    ANNOTATION: "host hostname server endpoint addr address ip port peer replica leader term nodeid serverid "
+    "trace traceid span spanid parentid correlationid msgid uuid opindex seq sequence line lineno unnamed:0 "
+    "attempt attempts retry retries pid logger loglevel comment note notes debug run runid seed test testname "
+    "rtt rttms rttus rttns timeoutms timeouts",
+}
+_ROLES = {name: role for role, names in _NAMES.items() for name in names.split()} | {"": ANNOTATION}
+
+_UNKNOWN_IF_TRUE = {"true": "info", "false": "ok", "null": "ok"}
+_IS_DESCENDING = {"asc": "null", "ascending": "null", "desc": "true", "descending": "true"}
+#: The words of the fields whose names give their values another meaning, as ``--field`` would state them.
+_WORDS: Mapping[str, Mapping[str, str]] = {
+    "swapped": {"false": "mismatch"},
+    **dict.fromkeys(("order", "sortorder", "direction"), _IS_DESCENDING),
+    **dict.fromkeys(("timeout", "timedout", "unknown", "indeterminate"), _UNKNOWN_IF_TRUE),
+}
+
+
+def field_of(name: Any) -> str:
+    """Spell the name of a field in lower case, with underscores and without a leading colon; "" if it is no string.
+
+    >>> field_of(":Start Time"), field_of(3)
+    ('start_time', '')
+    """
+    return _normalized(name) if isinstance(name, str) else ""
+
+
+@lru_cache(1 << 10)
+def _normalized(name: str) -> str:
+    lowered = name.strip().removeprefix(":").lower()
+    return lowered if lowered.isalpha() else lowered.replace(" ", "_").replace("-", "_")
+
+
+def word(value: Any) -> str:
+    """Spell a value as ``--field`` names it.
+
+    >>> word(None), word(False), word(":Timed-Out"), word(200)
+    ('null', 'false', 'timed_out', '200')
+    """
+    return "null" if value is None else field_of(str(value))
+
+
+def spelling(path: str) -> str:
+    """Return the last name of a path as the table spells it.
+
+    >>> spelling("output.is_swapped"), spelling("input.range_end")
+    ('swapped', 'rangeend')
+    """
+    name = path.rpartition(".")[2]
+    plain = name.replace("_", "")
+    return plain if plain in _ROLES else re.sub(r"^(?:is|was)_|\?$", "", name).replace("_", "")
+
+
+@lru_cache(1 << 10)
+def role_of(path: str) -> str | None:
+    """Return the role that the name of a field gives it; None if it gives none.
+
+    >>> [role_of(path) for path in ("val", "input.value", "output.value", "meta.host", "meta.key", "errno")]
+    ['value', 'argument', 'result', 'annotation', None, None]
+    """
+    group, _, name = path.rpartition(".")
+    role = _ROLES.get(spelling(name)) or time_role(name)
+    if not group:
+        return role
+    if _ROLES.get(group.partition(".")[0]) == ANNOTATION or role in (ANNOTATION, "duration", "node"):
+        return ANNOTATION
+    if group in REQUESTS:
+        if name in ("start", "version"):
+            return "scan_start" if name == "start" else "version"
+        if role in ("value", "type", "kind"):
+            return "argument" if role == "value" else "f"
+        return None if role in ("result", "outcome", "error", "found", "call", "return", "time") else role
+    if group in RESPONSES:
+        if role == "value":
+            return "result"
+        return (
+            role if role in ("result", "outcome", "error", "found", "revision", "rows", "scan_more") else None
+        )
+    return None
+
+
+def words_of(path: str) -> Mapping[str, str]:
+    """Return the meaning that the name of a field gives to its values."""
+    return _WORDS.get(spelling(path), {})

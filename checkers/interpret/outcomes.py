@@ -1,0 +1,197 @@
+"""How an operation ended, by its fields for outcomes, its error and its result.
+
+    record                               outcome
+    put, status: 200                     ok
+    put, error: "timeout"                info: it may take effect at any later time
+    get, error: "key not found"          absent: a read of null
+    cas, swapped: false                  mismatch: it found another value
+    get, error: "E17"                    a question, since that may mean an absent key
+    put, ok: false                       a question, since it may have timed out
+
+Go's ``omitempty`` leaves out false. So a flag that is missing is false, if other such operations have it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Any
+
+from splitbrain.checkers.history.assumptions import assume_option, field_options
+from splitbrain.checkers.history.synonyms import LOOKUPS
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.layout import Cells, Layout
+from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
+from splitbrain.checkers.interpret.names import role_of, spelling, word
+from splitbrain.checkers.interpret.options import MEANINGS, FieldMapping, Source
+from splitbrain.checkers.interpret.questions import Questions
+from splitbrain.checkers.interpret.words import CONDITIONAL, is_observing, outcome_of, rules_out
+
+#: A word that says only that the operation did not succeed. Its error may say more.
+_UNSURE = "unsure"
+#: Recorders write these whatever the cause, also after a timeout.
+_VAGUE_WORDS = frozenset({"false", "null", "failed", "failure", "error", "exception"})
+#: If two fields disagree, the outcome that comes first here holds.
+_PRECEDENCE = ("info", "absent", "mismatch", "fail", _UNSURE, "ok")
+_FLAGS = {"1": True, "true": True, "0": False, "false": False}
+_NO_ERROR: tuple[Any, ...] = (None, "", 0, {}, [])
+
+
+def error_text(error: Any) -> str | None:
+    """Return the text of an error; None for a value that says that there was none, such as 0 or ``OK``."""
+    if error in _NO_ERROR or outcome_of(error) == "ok":
+        return None
+    return str(error).removeprefix(":")
+
+
+class Outcomes:
+    """The outcomes of one file. `completions` has the name and the cells of each completion or whole record."""
+
+    def __init__(
+        self,
+        layout: Layout,
+        mapping: FieldMapping,
+        questions: Questions,
+        completions: Iterable[tuple[str, Cells]],
+    ) -> None:
+        self._layout, self._mapping, self._questions = layout, mapping, questions
+        #: By path, the operations on which that field ever reports a success, and the fields that do so with true.
+        self._succeeding: dict[str, set[str]] = defaultdict(set)
+        self._flags: set[str] = set()
+        fs = set()
+        for f, cells in completions:
+            fs.add(f)
+            for source in layout.sources("outcome"):
+                cell = self._cell(source, cells)
+                if cell is True or (cell is not None and _meaning(source, cell) == "ok"):
+                    self._succeeding[source.path].add(f)
+                if cell is True:
+                    self._flags.add(source.path)
+        #: The flags that only a cas or a lock ever sets, beside other operations. Their false is a refusal.
+        self._conditions = {
+            path for path in self._flags if self._succeeding[path] <= CONDITIONAL and fs - CONDITIONAL
+        }
+
+    def _cell(self, source: Source, cells: Cells) -> Any:
+        cell = cells.get(source.path)
+        name = spelling(source.path)
+        is_flag = role_of(source.path) == "outcome" and "status" not in name and name != "outcome"
+        if is_flag and cell is not None and word(cell) not in source.words:
+            if name == "timeout" and word(cell) not in _FLAGS and not isinstance(cell, str):
+                return None  # the client's time limit
+            return _FLAGS.get(word(cell), cell)
+        return None if cell == "" else cell
+
+    def of(
+        self, f: str, cells: Cells, error: str | None, result_word: str | None, where: object
+    ) -> str | None:
+        """Return one of `MEANINGS`; None if the record states no outcome, and has no error.
+
+        `result_word` is its result, if that is a word for an outcome.
+        """
+        stated = {}  # by outcome, the field that states it and its value there
+        for source in self._layout.sources("outcome"):
+            if (found := self._stated(source, f, cells, where)) is not None:
+                stated[found[0]] = source.path, found[1]
+        if result_word is not None:
+            path = self._layout.path("result")
+            stated.setdefault(_meaning(Source("outcome", path, {}), result_word) or "ok", (path, result_word))
+        outcome = min(stated, key=_PRECEDENCE.index, default=None)
+
+        if error is not None and outcome in (None, "ok", _UNSURE):
+            return self._by_error(f, error, stated.get(_UNSURE), where)
+        is_false_flag = outcome in ("fail", "mismatch") and stated[outcome][1] is False
+        # A flag is false after a timeout too.
+        if is_false_flag and error is not None and (outcome == "mismatch" or rules_out("mismatch", error)):
+            return self._by_error(f, error, None, where)
+        if outcome == _UNSURE:
+            path, cell = stated[outcome]
+            if isinstance(cell, str):  # "failed" or "error", and nothing else is known
+                return outcome_of(cell) or "info"
+            self._ask_about_failure(f, path, cell, where)
+            return "info"
+        return outcome
+
+    def _stated(self, source: Source, f: str, cells: Cells, where: object) -> tuple[str, Any] | None:
+        """Return the outcome that one field states, and its value."""
+        cell, succeeding = self._cell(source, cells), self._succeeding[source.path]
+        # A flag that only a cas or a lock ever sets is padding on the other operations.
+        is_padding = f not in CONDITIONAL and f not in succeeding and succeeding <= CONDITIONAL
+        if cell is None and "null" not in source.words:
+            if source.path in self._flags:
+                if f not in succeeding and (is_padding or is_observing(f)):
+                    return None
+                cell = False
+            elif f not in succeeding or role_of(source.path) == "result":
+                return None
+        if role_of(source.path) == "result" and is_observing(f) and word(cell) not in source.words:
+            return None  # it is what the read returned
+
+        meaning = _meaning(source, cell)
+        if cell is False and meaning == _UNSURE and source.path in self._conditions:
+            meaning = "mismatch"
+        if meaning == "mismatch" and cell in (None, False) and is_padding:
+            return None
+        if cell is False and meaning == _UNSURE and source in self._mapping.sources:
+            return "fail", cell
+        if meaning is None and self._questions.is_new(f"{source.path}={word(cell)}"):
+            self._questions.ask(
+                f"{source.path}={word(cell)}",
+                f"{where} has the {source.path} {show(freeze(cell), 40)}, which is not a known outcome: give "
+                f"{field_options([f'outcome={source.path}:{word(cell)}=info'])} if the operation may have taken "
+                "effect, or ok, fail, mismatch or absent in place of info",
+            )
+        return meaning or "info", cell
+
+    def _by_error(self, f: str, error: str, failure: tuple[str, Any] | None, where: object) -> str:
+        """Return the outcome of an operation that has an error, and at most a vague `failure` beside it."""
+        named = declared_meaning(f, error, self._mapping) or outcome_of(error)
+        if named in ("absent", "mismatch"):
+            return named
+        meaning = "mismatch" if f == "cas" else "absent"
+        if rules_out(meaning, error) or REASONS in self._mapping.ignored:
+            return "info"
+        if f in LOOKUPS or f == "cas":
+            description = "the value was not the expected one" if f == "cas" else "there was no value"
+            topic = f"{meaning}={re.sub('[0-9]+', '0', error)}"
+            if self._questions.is_new(topic):
+                self._questions.ask(
+                    topic,
+                    f"the verdict depends on the error {show(error, 60)} of the {f} on {where}: give "
+                    f"{field_options([f'{meaning}={error[:200]}'])} if it means that {description} (the text may "
+                    f"contain *), or {assume_option(REASONS)} if it says nothing about the data",
+                )
+        elif failure is not None and outcome_of(failure[1]) != "info":
+            self._ask_about_failure(f, *failure, where)
+        return "info"
+
+    def _ask_about_failure(self, f: str, path: str, cell: Any, where: object) -> None:
+        if not self._questions.is_new(path):
+            return
+        choices = {"fail": "it had no effect", "info": "it may have timed out"}
+        if f == "cas":
+            choices["mismatch"] = "a cas found another value"
+        offers = [
+            f"{field_options([f'outcome={path}:{word(cell)}={meaning}'])} if {case}"
+            for meaning, case in choices.items()
+        ]
+        if f in LOOKUPS and cell is False:
+            offers.append(f"{field_options([f'found={path}'])} if a read found no key")
+        state = {None: "missing", False: "false or missing"}.get(cell, show(cell, 30))
+        self._questions.ask(
+            path, f'the field "{path}" of the {f} on {where} is {state}: give {", or ".join(offers)}'
+        )
+
+
+def _meaning(source: Source, cell: Any) -> str | None:
+    """Return the outcome that a value of a field stands for; None if that is not known."""
+    text = word(cell)
+    if source.words and (text in source.words or (cell is not None and "*" in source.words)):
+        meaning = source.translate(cell)
+        return meaning if meaning in MEANINGS else None
+    if text in _VAGUE_WORDS:
+        return _UNSURE
+    if text == "true" or re.fullmatch("2[0-9][0-9]", text):
+        return "info" if text == "202" else "ok"  # in HTTP, 202 promises only a later attempt
+    return "info" if re.fullmatch("5[0-9][0-9]", text) else outcome_of(text)

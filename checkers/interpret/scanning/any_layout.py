@@ -1,0 +1,129 @@
+"""The scanners for records of any layout, in JSON, EDN and tables. They give the reader one record of each shape."""
+
+from __future__ import annotations
+
+import io
+from collections import Counter
+from typing import IO
+
+from splitbrain.checkers.formats.table import JsonRows, ends_in_cut_row, number_in, rows_of, value_of
+from splitbrain.checkers.history import AmbiguousHistoryError, History
+from splitbrain.checkers.interpret import table
+from splitbrain.checkers.interpret.reader import Reading
+from splitbrain.checkers.interpret.records import UnusualError
+from splitbrain.checkers.interpret.scanning import buffers
+from splitbrain.checkers.interpret.scanning.buffers import File, Reader, last_line, lexer_for
+from splitbrain.checkers.interpret.scanning.shapes import ScannedRecords
+
+
+class LayoutReader(Reader):
+    """The scanner for records of any layout."""
+
+    def __init__(self, file: File) -> None:
+        super().__init__()
+        self.file, self.form = file, file.form
+        self.lexer = lexer_for(self.table, file.form)
+        self.records = ScannedRecords(self.lexer, file.form, file.mapping)
+        self.scan = self.records.scan
+        self.brackets = b""  # around the records, as far as they were read
+        self.count_at_bracket = 0
+
+    def read(self, stream: IO[bytes]) -> History:
+        reading, read = (
+            self.file.json_lines(stream) if self.form == "jsonl" else (self.file.reading(), stream.read)
+        )
+        self.read_buffers(read)
+        return self._history(reading)
+
+    def read_record(self, data: bytes, at: int) -> int:
+        first, count = data[at : at + 1], len(self.records)
+        if first == b";" and self.form == "edn":
+            return data.find(b"\n", at)
+        # Accept one bracket before the first record, and one more after records; `_history` checks that they match.
+        if first in b"[]()" and len(self.brackets) == (count > 0):
+            self.brackets, self.count_at_bracket = self.brackets + first, count
+            return at + 1
+        end = self.lexer.map_end(at)
+        if end >= 0 and data[end:-1].strip():  # else the buffer may have cut off the record or its separator
+            raise UnusualError
+        return -1
+
+    def _history(self, reading: Reading) -> History:
+        scanner = self.records.scanner
+        # JSON needs a closed array, EDN may have a vector or a list, and the other formats have no brackets.
+        allowed = {"json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}.get(self.form, [b""])
+        # No record may follow the closing bracket.
+        if self.brackets not in allowed or self.count_at_bracket not in {0, len(self.records)}:
+            raise UnusualError
+        self.records.finish(reading.parsed)
+        return reading.read(self.records)
+
+
+class TableReader(LayoutReader):
+    """The scanner for CSV, whose rows are translated to JSON."""
+
+    def read(self, file: IO[bytes]) -> History:
+        mapping = self.file.mapping
+        start = file.tell()
+        first_buffer = file.read(buffers.BUFFER_BYTES)
+        header_position = table.header_of(first_buffer.decode(errors="replace"), mapping)
+        if header_position is None:
+            raise UnusualError
+        buffer_count = file.seek(0, io.SEEK_END) // buffers.BUFFER_BYTES
+        file.seek(start)
+        # The position is the header's line number and its separator.
+        head, separator = (
+            [file.readline(buffers.BUFFER_BYTES).decode() for _ in range(header_position[0] + 1)],
+            header_position[1],
+        )
+        names = table.names_in(head[-1], separator)
+        has_unusual_header = any(
+            line.count('"') % 2 or "\r" in line.rstrip() or not line.endswith("\n") for line in head
+        )
+        if has_unusual_header or len(set(names)) < len(names):
+            raise UnusualError
+        open_cell = _open_cell(file, names, separator)
+        scanner = self.records.scanner
+        for name in names:
+            scanner.add_column(name)
+        # Room for about all cells saves the copies of growing.
+        scanner.layouts.values.allocate(buffer_count * first_buffer.count(separator.encode()))
+        rows = JsonRows(file, table.kinds_of(names, mapping), separator)
+        self.read_buffers(rows.read)
+        self._expect_distinct(rows.odd_numbers)
+        # A word such as NULL was read as null. If a write has it, it may be a real value.
+        # With a user-defined model, the events do not show that, because other fields take the place of a null value.
+        try:
+            history = self._history(self.file.reading(open_cell=open_cell))
+        except AmbiguousHistoryError:
+            if rows.has_null_words:
+                raise UnusualError from None
+            raise
+        is_null_written = any(
+            op.type == "invoke" and op.value is None and table.may_write(op.f) for op in history.samples
+        )
+        if rows.has_null_words and (is_null_written or mapping.terms):
+            raise UnusualError
+        return history
+
+    def _expect_distinct(self, odd_numbers: Counter[bytes]) -> None:
+        """Give up if another cell may be the same number as one of these, which spell theirs in an unusual way."""
+        expected: dict[int, int] = {}  # by the code of a number, how often these cells have it
+        for cell, count in odd_numbers.items():
+            text = cell.decode().strip()
+            code = self.table.number_code((number_in(text) or (0,))[0])
+            if code in expected:
+                raise UnusualError
+            expected[code] = 0 if isinstance(value_of(text), str) else count
+        codes = self.records.scanner.layouts.values.column() if expected else ()
+        if Counter(filter(expected.__contains__, codes)) - Counter(expected):
+            raise UnusualError
+
+
+def _open_cell(file: IO[bytes], names: list[str], separator: str) -> tuple[str, str] | None:
+    """Return `Parsed.open_cell` for a table, and give up if its last row may lack cells."""
+    tail = last_line(file).decode()
+    rows = [row for _, row in rows_of([tail], separator, 0, "")]
+    if ends_in_cut_row(tail, [names, *rows]):
+        raise UnusualError
+    return table.open_cell(tail, names, rows)
