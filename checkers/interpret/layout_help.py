@@ -33,6 +33,7 @@ from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.row_changes import INSERT, UPDATE
 from splitbrain.checkers.interpret.statement_tags import usual_name
 from splitbrain.checkers.interpret.words import OPERATIONS, OUTCOMES
+from splitbrain.checkers.workloads import LOG_FORMS
 
 _Path = tuple[str, ...]
 #: How much of a file is examined, and how long the help may get.
@@ -72,6 +73,8 @@ def with_help(error: HistoryError, data: bytes, name: str, mapping: FieldMapping
     """Return the first line of an error about the file `name`, and the help for its `data`, which may be empty."""
     message, _, skeleton = str(error).partition("\n\n")  # an error has the skeleton of a model if none fits
     file_format, records = _records_of(data, name)
+    if LOG_FORMS not in message and any("send" in record.values() for record in records):
+        message += f". For a Kafka-like log, the checker log takes {LOG_FORMS}"
     member = _member_with_records(records)
     if member is not None:
         records = records[0][member][:_RECORDS_MAX]

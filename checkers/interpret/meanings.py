@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.synonyms import LOOKUPS, REMOVALS
 from splitbrain.checkers.interpret.options import FieldMapping
+from splitbrain.checkers.interpret.statement_tags import usual_name
 from splitbrain.checkers.interpret.words import VALUE_STORING, rules_out
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 
@@ -65,13 +66,14 @@ def _restated(op: Op, mapping: FieldMapping) -> Op:
         return replace(op, value=None)
     if op.error is None or op.type not in ("fail", "info") or type(op.process) is not int:
         return op
-    meaning = declared_meaning(op.f, str(op.error), mapping)
+    f = usual_name(op.f)  # a statement is declared before it is renamed
+    meaning = declared_meaning(f, str(op.error), mapping)
     if meaning is None:
         return op
     # Built-in models take a mismatch as a failure. A user's model gets the result false.
     if meaning == "mismatch" and mapping.terms is None:
         return replace(op, type="fail", error=meaning)
-    return replace(op, type="ok", value=None if op.f in LOOKUPS else False, error=None)
+    return replace(op, type="ok", value=None if f in LOOKUPS else False, error=None)
 
 
 def _without_zeros(op: Op) -> Op:

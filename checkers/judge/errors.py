@@ -33,6 +33,7 @@ from splitbrain.checkers.history.assumptions import (
 from splitbrain.checkers.history.summaries import distinct_values, event_counts
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, LOOKUPS, REMOVALS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
+from splitbrain.checkers.interpret.statement_tags import usual_name
 from splitbrain.checkers.interpret.words import hints_at, outcome_of, rules_out
 from splitbrain.checkers.judge.program_errors import is_decoding_error, is_program_error, wording_of
 from splitbrain.checkers.models.registers import LENIENT_MODELS
@@ -74,10 +75,11 @@ class ErrorCounts:
 
     @classmethod
     def of(cls, history: History) -> ErrorCounts:
-        """Count those of a history."""
+        """Count those of a history. A transaction that commits hides the errors of its statements, so those count."""
         errors = cls()
-        for op, count in event_counts(history, with_error=True):
-            errors.add(op, history.ignored, count)
+        statements = history.origin.ungrouped
+        for op, count in event_counts(history if statements is None else statements, with_error=True):
+            errors.add(op if statements is None else replace(op, f=usual_name(op.f)), history.ignored, count)
         return errors
 
     def add(self, op: Op, ignored: Collection[str], count: int = 1) -> None:

@@ -285,6 +285,31 @@ def test_an_update_that_finds_a_missing_row():
     assert "invalid with --assume exact-counts" in question(log, "serializable", initial={})
 
 
+@pytest.mark.parametrize(
+    ("key", "error", "is_asked"),
+    [
+        (1, "JSONDecodeError: bad", True),
+        (1, "no rows found", True),
+        (2, "no rows found", False),
+        (1, "timeout", False),
+    ],
+)
+def test_a_commit_does_not_hide_the_error_of_a_statement(key, error, is_asked):
+    failure = {"op": "select", "key": key, "status": "fail", "error": error}
+    statements = [{"op": "insert", "key": 1, "value": 10}, {"op": "begin"}, failure, {"op": "commit"}]
+    log = [
+        {"session": "a", "status": "ok", "start": 2 * n, "end": 2 * n + 1} | one
+        for n, one in enumerate(statements)
+    ]
+    log.append(
+        {"session": "a", "status": "ok", "op": "select", "key": 1, "result": 10, "start": 20, "end": 21}
+    )
+    if is_asked:
+        assert "--assume harmless-errors" in question(log, "strict-serializable")
+    else:
+        assert check(log, "strict-serializable").valid == "valid"
+
+
 def increments(read, seen, *, commit_of_a="15,16"):
     """Two transactions lock a row and increment it. The second waits for the lock, and then reads `seen`."""
     return table(
@@ -438,6 +463,14 @@ def test_the_refusal_of_a_log_shows_its_records():
     records = [record | {"process": 0, "start": 2 * n, "end": 2 * n + 1} for n, record in enumerate(shown)]
     assert len(records) == 2
     assert check(records).valid == "valid"
+
+
+def test_a_question_about_the_columns_of_a_log_shows_its_records_too(cli, tmp_path):
+    rows = ["client,op,topic,offset,value,start,end", "a,send,orders,1,m1,1,2", "a,send,orders,2,m2,3,4"]
+    (tmp_path / "log.csv").write_text("\n".join([*rows, "b,poll,orders,1,m1,5,6", ""]))
+    result = cli("check", tmp_path / "log.csv")
+    assert result.returncode == 254
+    assert '{"f": "poll", "result"' in result.stderr
 
 
 def test_an_empty_run_is_called_empty(cli, tmp_path):

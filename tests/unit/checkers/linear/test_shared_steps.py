@@ -113,7 +113,7 @@ def test_columns_and_objects_agree_on_a_users_model(tmp_path, monkeypatch, proof
         read["value"] = "never written"
     path = saved(tmp_path, events)
     on_columns = outcome(path, model())
-    assert any(proofs) or values is VALUES
+    assert any(proofs)
     assert on_columns[0] == ("invalid" if seed % 2 or model is ByName else "valid")
     monkeypatch.setattr(shared_steps, "prove", lambda *_: None)
     assert outcome(path, model()) == on_columns
