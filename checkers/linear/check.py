@@ -88,6 +88,8 @@ _EXCERPT_STEPS = 20_000
 
 #: Once a key has failed, the searches of all other keys share this many configurations.
 _STEPS_AFTER_FAILURE = 10_000
+#: With more operations, the quick search precedes the order of revisions, which needs an object for each operation.
+_DECODED_FIRST_MAX = 10_000
 #: The step limit of `checkers.linear.revision_search`.
 _REVISION_STEPS_PER_OPERATION = 50
 
@@ -246,6 +248,8 @@ class Check:
                 remaining = self._by_containers(remaining)
         elif self.columns.kind == REGISTERS and (is_auto or self.algorithm == "zones"):
             remaining = self._by_intervals(self._by_zones()) if is_auto else self._by_zones()
+        if is_auto and self.count > _DECODED_FIRST_MAX and self.history.has_revisions():
+            remaining = remaining if uses_revisions(self.model) else self._by_quick_search(remaining)
         if is_auto or self.algorithm == "revisions":
             remaining = self._by_revisions(remaining)
         # Search the remaining keys, unless the user asked for one shortcut alone.

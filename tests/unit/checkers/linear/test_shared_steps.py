@@ -162,3 +162,14 @@ def test_columns_and_objects_agree_on_revisions(reads):
             (on_columns.valid, revisions._pass_on_columns(history, by_key=reads == "key") is not None)
         )
     assert {("valid", True), ("invalid", False)} <= verdicts
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+def test_a_long_run_with_revisions_is_searched_on_columns(tmp_path, monkeypatch, is_broken):
+    monkeypatch.setattr("splitbrain.checkers.linear.check._DECODED_FIRST_MAX", 0)
+    events = drawn(1, 150, [2, 3])
+    if is_broken:
+        next(one for one in events[200:] if (one["type"], one["f"]) == ("ok", "read"))["value"] = None
+    verdict = check(saved(tmp_path, events), "kv", fields=["assume=irrelevant-revisions"])
+    assert verdict.valid == ("invalid" if is_broken else "valid")
+    assert "revisions" not in verdict.algorithm
