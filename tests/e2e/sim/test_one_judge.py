@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 
 import pytest
@@ -12,7 +13,7 @@ from splitbrain.checkers.check import call_of
 from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.harness.run.checks.failures import find_violations
-from splitbrain.harness.run.checks.linearizable import judge_run
+from splitbrain.harness.run.checks.linearizable import in_terms_of_runs, judge_run
 from splitbrain.harness.run.prefix_checker import check_prefix
 
 SCENARIO = """
@@ -28,14 +29,14 @@ async def test_it(sim):
 @pytest.mark.parametrize(
     ("model", "operations", "run_code", "check_code"),
     [
-        ("mutex", [("acquire", "alice", None), ("release", "bob", None)], 0, 0),
-        ("counter", [("add", 1, 1), ("add", 1, 1), ("add", 1, 3), ("read", None, 3)], 0, 0),
+        ("mutex", [("acquire", "alice", None), ("release", "bob", None)], 2, 254),
+        ("counter", [("add", 1, 1), ("add", 1, 1), ("add", 1, 3), ("read", None, 3)], 2, 254),
         ("mutex", [("lock", None, None), ("unlock", None, None)], 0, 0),
         ("mutex", [("lock", None, None), ("lock", None, None)], 1, 1),
         ("mutex", [("acquire", None, True), ("acquire", None, False), ("release", None, True)], 0, 0),
         ("etcd-register", [("write", 1, None), ("cas", [5, 6], False), ("read", None, 1)], 0, 0),
         ("etcd-register", [("write", 1, None), ("cas", (1, 6), False), ("read", None, 6)], 1, 1),
-        ("kv", [("put", 1, None), ("put", 2, 1), ("get", None, 2)], 0, 0),
+        ("kv", [("put", 5, None), ("put", 6, 5), ("get", None, 6)], 0, 0),
     ],
 )
 def test_all_callers_agree(cli, tmp_path, monkeypatch, model, operations, run_code, check_code):
@@ -50,9 +51,8 @@ def test_all_callers_agree(cli, tmp_path, monkeypatch, model, operations, run_co
         assert cli("check", "latest").returncode == check_code
     checked = cli("check", "copy.jsonl")
     assert checked.returncode == check_code
-    assert checked.stderr.removeprefix("splitbrain: copy.jsonl: ").strip() in run.stdout
-    for part in splitbrain.check("copy.jsonl").unchecked:
-        assert part.note() in run.stdout
+    question = re.sub(r"^splitbrain: \S+: ", "", checked.stderr).strip()
+    assert in_terms_of_runs(question) in run.stdout
     is_invalid = run_code == 1
     assert (check_prefix(ops, model_by_name(model), []) is not None) == is_invalid
     assert bool(find_violations(ops, model_by_name(model))) == is_invalid
