@@ -164,7 +164,8 @@ def order_of(file):
     try:
         read_history(file)
     except HistoryError as error:
-        return re.search(r"--order (\w+)", str(error))[1]
+        if option := re.search(r"--order (\w+)", str(error)):
+            return option[1]
     return "auto"
 
 
