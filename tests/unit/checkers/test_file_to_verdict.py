@@ -269,7 +269,12 @@ def test_a_users_model_under_any_names(seeds, written, agree):
         operations, verdicts = register_operations(seed, fs), set()
         for names in (("n0", "n1", "n2"), random.Random(seed).sample(NAMES, len(fs))):
             file = written([replace(one, f=names[fs.index(one.f)]) for one in operations], seed)
-            verdict = check(file, (Cell if seed % 5 else UncertainCell)(names), order=order_of(file))
+            model = (Cell if seed % 5 else UncertainCell)(names)
+            if '"Input"' in file.read_text():  # Porcupine's inputs and outputs need the shorthands
+                if names[0] != "n0":
+                    continue
+                model.as_recorded = False
+            verdict = check(file, model, order=order_of(file), fields=["assume=intended-shorthands"])
             agree(verdict, brute_force(operations), seed)
             verdicts.add(verdict.valid)
         assert len(verdicts) == 1, seed
