@@ -7,7 +7,8 @@
 Rules
     1. A field gets its role from an option, or else from its name (`checkers.interpret.layout`).
     2. Annotations are ignored, and so is an unknown field that is the same on every line. Any other unknown field is
-       a question, except below our own header and in the formats of Jepsen and Porcupine, whose tools ignore them.
+       a question, except below our own header and in the formats of Jepsen and Porcupine, whose tools ignore them
+       (`checkers.interpret.unknown_fields`).
     3. The word of an outcome must be known or declared (`checkers.interpret.outcomes`).
     4. Events are ordered by their indexes or lines (`checkers.interpret.order`), and whole operations by their times.
     5. All questions come in one message, before any check.
@@ -28,7 +29,7 @@ from splitbrain.checkers.compiled import events
 from splitbrain.checkers.compiled.arrays import Column, count_of, counting, take
 from splitbrain.checkers.compiled.span_order import NO_RETURN
 from splitbrain.checkers.formats.parsed import NO_HEADER, Parsed
-from splitbrain.checkers.history import History, HistoryError, Op, is_transaction
+from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.history.assumptions import (
     CONVERT_ADVICE,
     Assumption,
@@ -36,19 +37,17 @@ from splitbrain.checkers.history.assumptions import (
     field_options,
     on_annotation,
 )
-from splitbrain.checkers.history.origin import Locator, OpenCell, Origin, StatementCells
-from splitbrain.checkers.history.scans import RANGE_NAMES
+from splitbrain.checkers.history.origin import Locator, OpenCell, Origin
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret import etcd
-from splitbrain.checkers.interpret.bounds import ask_about_end
 from splitbrain.checkers.interpret.clients import number_clients, process_of
 from splitbrain.checkers.interpret.conventions import apply_conventions, fill_in_omissions
 from splitbrain.checkers.interpret.entries import Entries
 from splitbrain.checkers.interpret.event_lists import as_operations
 from splitbrain.checkers.interpret.habits import Entry
-from splitbrain.checkers.interpret.layout import Cells, Layout, Row, ask_about_field, cells_of
+from splitbrain.checkers.interpret.layout import Cells, Layout, Row, cells_of
 from splitbrain.checkers.interpret.meanings import with_stated_meanings
-from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, role_of, word
+from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, role_of
 from splitbrain.checkers.interpret.omissions import NO_PROCESS, is_client
 from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.order import ORDERS, EventOrder, ask_about_equal_times, ask_about_units
@@ -57,7 +56,7 @@ from splitbrain.checkers.interpret.records import Placement, Record, Records
 from splitbrain.checkers.interpret.shorthands import Shorthands
 from splitbrain.checkers.interpret.span_times import span_times, time_columns
 from splitbrain.checkers.interpret.spans import client_of, index_clients, span_events
-from splitbrain.checkers.interpret.statement_tags import are_statements, may_have_statements
+from splitbrain.checkers.interpret.statement_cells import ask_about_statement_fields, statement_cells
 from splitbrain.checkers.interpret.times import is_blank
 from splitbrain.checkers.interpret.unexplained import (
     ask_about_conditions,
@@ -65,7 +64,8 @@ from splitbrain.checkers.interpret.unexplained import (
     ask_about_results,
     doubts_on_increments,
 )
-from splitbrain.checkers.interpret.words import event_type, is_nemesis, is_observing
+from splitbrain.checkers.interpret.unknown_fields import unread_fields
+from splitbrain.checkers.interpret.words import event_type
 from splitbrain.checkers.verdict.words import counted
 
 JEPSEN_FORMATS = ("edn", "jepsen-log")
@@ -74,7 +74,6 @@ EVENT_ROLES = frozenset(
     {"process", "type", "f", "key", "value", "error", "node", "revision", "final", "index", "time"}
 )
 _JEPSEN_FIELDS = frozenset({"index", "time", "type", "process", "f"})
-_PORCUPINE_FIELDS = frozenset({"input", "call", "return"})
 
 
 def records_inside(records: Sequence[Record]) -> Sequence[Record] | None:
@@ -187,7 +186,8 @@ class Reading:
         self.is_jepsen |= self.parsed.format == "json" and cells[0].keys() >= _JEPSEN_FIELDS  # its export
         self.is_jepsen &= not layout.is_whole
         self.is_as_recorded &= layout.roles() <= EVENT_ROLES and not self.mapping.sources
-        self._ask_about_fields(records, cells, layout)
+        is_exempt = self.is_native or self.is_jepsen
+        self.unread_fields.update(unread_fields(records, cells, layout, self.questions, is_exempt=is_exempt))
         try:
             entries = Entries(
                 records, cells, layout, self.shorthands, is_jepsen=self.is_native or self.is_jepsen
@@ -259,36 +259,6 @@ class Reading:
             for one in cells
         )
         return Layout(paths, self.mapping, self.questions, has_invocations=has_invocations)
-
-    def _ask_about_fields(self, records: Records, cells: Sequence[Cells], layout: Layout) -> None:
-        """Ask about the unknown fields, and list those that are ignored (rule 2)."""
-        process = layout.path("process") if layout.has("process") else ""
-        of_clients = [not is_nemesis(one.get(process)) for one in cells]
-        is_porcupine = set(map(field_of, records.shapes[0])) >= _PORCUPINE_FIELDS
-        for path in (*layout.annotations, *layout.unknown):
-            by_shape = [
-                one.get(path) if is_kept else None for one, is_kept in zip(cells, of_clients, strict=True)
-            ]
-            shape = next((shape for shape, cell in enumerate(by_shape) if cell not in (None, {})), None)
-            if shape is None:
-                continue
-            outer = path.partition(".")[0]
-            name = path if outer in (*REQUESTS, *RESPONSES) else outer
-            is_exempt = self.is_native or self.is_jepsen
-            is_exempt |= is_porcupine and not path.startswith(("input.", "output."))
-            if is_exempt or path in layout.annotations:
-                self.unread_fields.add(name)
-                continue
-            values = [value for value in records.numbered(by_shape)[1] if value is not None]
-            if len(values) == 1 and role_of(path) is None and by_shape.count(None) == of_clients.count(False):
-                self.unread_fields.add(name)
-            elif word(layout.row(cells[shape], "").get("f")) in RANGE_NAMES and isinstance(
-                values[0], str | int
-            ):
-                self.questions.unknown_fields.append(path)
-                ask_about_end(self.questions, path, records.where(shape))
-            else:
-                ask_about_field(self.questions, path, values, records.where(shape))
 
     def _read_spans(
         self, records: Records, rows: Sequence[Row], entries: Sequence[Entry], layout: Layout
@@ -438,40 +408,11 @@ class Reading:
     ) -> None:
         """Keep what the judge needs beside the events: the cells of statements, and one that may be cut."""
         self.keep_open_cell(layout, len(records.shape_of) - 1 if layout.is_whole else indexes[-1])
-        fs = {entry.f for row, entry in zip(rows, entries, strict=True) if not is_nemesis(row.get("process"))}
-        fields = [layout.path(role) for role in ("txn", "rows") if layout.has(role)]
-        if not fields and not may_have_statements(fs, self.mapping.ignored):
-            return
-        records.need_each_record()
-        if fields and (
-            self.mapping.terms is not None or not (are_statements(fs) or may_have_statements(fs, ()))
-        ):
-            self._ask_about_statement_fields(records, rows, entries, layout)
-            return
-        by_event = {}
-        for shape, (row, entry, index) in enumerate(zip(rows, entries, indexes, strict=True)):
-            count = row.get("rows")
-            if role_of(fields[-1] if fields else "") != "result" and not _fits_count(entry, count):
-                ask_about_field(self.questions, layout.path("rows"), [count], records.where(shape))
-            connection = row.get("connection", row.get("process"))
-            one = StatementCells(None if connection is None else client_of(connection), row.get("txn"), count)
-            by_event[index, entry.type == "invoke"] = one
-            if layout.is_whole:
-                by_event[index, True] = one
-        self.origin = replace(
-            self.origin, statement_cells=by_event, statement_field=fields[0] if fields else ""
-        )
-
-    def _ask_about_statement_fields(
-        self, records: Records, rows: Sequence[Row], entries: Sequence[Entry], layout: Layout
-    ) -> None:
-        """Ask about an ID of a transaction or a count of rows, on operations that are not statements."""
-        for role in filter(layout.has, ("txn", "rows")):
-            for shape, (row, entry) in enumerate(zip(rows, entries, strict=True)):
-                is_whole_transaction = is_transaction(entry.argument) or is_transaction(entry.result)
-                if row.get(role) is not None and not is_whole_transaction and not self.is_jepsen:
-                    ask_about_field(self.questions, layout.path(role), [row[role]], records.where(shape))
-                    break
+        found = statement_cells(records, rows, entries, layout, indexes, self.mapping, self.questions)
+        if found is not None:
+            self.origin = replace(self.origin, statement_cells=found[0], statement_field=found[1])
+        elif not self.is_jepsen:
+            ask_about_statement_fields(records, rows, entries, layout, self.questions)
 
     def history(self, lines: Sequence[Op], locator: Locator, *, is_final: bool = True) -> History:
         """Return the history of the ordered events. With `is_final`, raise the questions so far."""
@@ -502,16 +443,6 @@ class Reading:
         if is_final:
             self.questions.raise_any()
         return history
-
-
-def _fits_count(entry: Entry, count: Any) -> bool:
-    """Whether a cell can be an operation's count of rows. DB-API has -1 where there is none."""
-    if not isinstance(count, int | None):
-        return False
-    if count in (None, -1) or entry.type != "ok" or not is_observing(entry.f):
-        return True
-    is_list = isinstance(entry.result, list | dict) and (entry.f in RANGE_NAMES or entry.key is None)
-    return count == (len(entry.result) if is_list else int(entry.result is not None))
 
 
 def _process(row: Row) -> int | str:

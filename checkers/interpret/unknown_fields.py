@@ -1,0 +1,51 @@
+"""Decides which fields without a role are ignored, and asks about the others.
+
+Ignored are annotations, a field that is the same on every line, and the fields that Porcupine would ignore.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from splitbrain.checkers.history.scans import RANGE_NAMES
+from splitbrain.checkers.interpret.bounds import ask_about_end
+from splitbrain.checkers.interpret.layout import Cells, Layout, ask_about_field
+from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, role_of, word
+from splitbrain.checkers.interpret.questions import Questions
+from splitbrain.checkers.interpret.records import Records
+from splitbrain.checkers.interpret.words import is_nemesis
+
+_PORCUPINE_FIELDS = frozenset({"input", "call", "return"})
+
+
+def unread_fields(
+    records: Records, cells: Sequence[Cells], layout: Layout, questions: Questions, *, is_exempt: bool
+) -> Iterator[str]:
+    """Yield the names of the ignored fields, and ask about the other unknown ones. `is_exempt` ignores them all."""
+    process = layout.path("process") if layout.has("process") else ""
+    of_clients = [not is_nemesis(one.get(process)) for one in cells]
+    is_porcupine = set(map(field_of, records.shapes[0])) >= _PORCUPINE_FIELDS
+    for path in (*layout.annotations, *layout.unknown):
+        by_shape = [
+            one.get(path) if is_kept else None for one, is_kept in zip(cells, of_clients, strict=True)
+        ]
+        shape = next((shape for shape, cell in enumerate(by_shape) if cell not in (None, {})), None)
+        if shape is None:
+            continue
+        outer = path.partition(".")[0]
+        name = path if outer in (*REQUESTS, *RESPONSES) else outer
+        is_beside_the_operation = is_porcupine and not path.startswith(("input.", "output."))
+        if is_exempt or is_beside_the_operation or path in layout.annotations:
+            yield name
+            continue
+
+        values = [value for value in records.numbered(by_shape)[1] if value is not None]
+        is_constant = len(values) == 1 and by_shape.count(None) == of_clients.count(False)
+        is_on_a_range = word(layout.row(cells[shape], "").get("f")) in RANGE_NAMES
+        if is_constant and role_of(path) is None:
+            yield name
+        elif is_on_a_range and isinstance(values[0], str | int):
+            questions.unknown_fields.append(path)
+            ask_about_end(questions, path, records.where(shape))
+        else:
+            ask_about_field(questions, path, values, records.where(shape))
