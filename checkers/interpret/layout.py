@@ -318,9 +318,8 @@ def _shown(value: Any) -> str:
 
 def ask_about_field(questions: Questions, path: str, values: Sequence[Any], where: str) -> None:
     """Ask for the role of a field. `values` are some that it has, and the first of them is on the record `where`."""
-    success = word(next((value for value in values if value is True or word(value) == "0"), values[0]))
-    if len(success) > 24 or not success.replace("_", "").isalnum():
-        success = "WORD"
+    # A flag or a code has its success in the option. Words get a question of their own, if they are not known.
+    success = next((f":{word(one)}=ok,*=fail" for one in values if one is True or word(one) == "0"), "")
     group = path.partition(".")[0]
     whole = (
         f"{field_options([f'result={group}'])} if it is a part of the result, "
@@ -334,7 +333,7 @@ def ask_about_field(questions: Questions, path: str, values: Sequence[Any], wher
         path,
         f"{subject} could change the verdict: give {field_options([f'key={path}'])} if it selects the object, "
         f"{field_options([f'argument={path}'])} or {field_options([f'result={path}'])} if it is the argument or the "
-        f"result, {field_options([f'outcome={path}:{success}=ok,*=fail'])} if it says whether the operation took "
+        f"result, {field_options([f'outcome={path}{success}'])} if it says whether the operation took "
         f"effect, {whole}or another role of docs/other-formats.md (a condition may need --convert); or "
         f"{field_options([f'ignore={path}'])} if it has no bearing on what operations did or saw",
     )

@@ -38,7 +38,7 @@ _NAMES = {
     "thread": "thread threadid worker workerid",
     "connection": "connection connectionid conn connid session sessionid",
     "type": "type event",
-    "f": "f op operation method",
+    "f": "f op operation method cmd command action",
     "kind": "kind",  # the name of the operation, or in a list of events whether it is a call
     "id": "id opid requestid reqid callid",
     "index": "index",
@@ -73,10 +73,18 @@ _NAMES = {
     "scan_keys": "keys",
     ANNOTATION: "host hostname server endpoint addr address ip port peer replica leader term nodeid serverid "
     "trace traceid span spanid parentid correlationid msgid uuid opindex seq sequence line lineno unnamed:0 "
-    "attempt attempts retry retries pid logger loglevel comment note notes debug run runid seed test testname "
+    "attempt attempts retry retries pid logger loglevel severity comment note notes debug run runid seed test testname "
     "rtt rttms rttus rttns timeoutms timeouts",
 }
 _ROLES = {name: role for role, names in _NAMES.items() for name in names.split()} | {"": ANNOTATION}
+
+#: The parts of names that stand for a parameter of an operation. It changes what the operation does, even if it is
+#: the same on every line.
+_PARAMETERS = (
+    "amount delta by step increment quantity count n size capacity permits weight priority ttl ex px expire expires "
+    "expiry expiration lease mode shared exclusive reentrant option options opts flag flags xx if condition overwrite "
+    "consistency isolation stale default"
+)
 
 _UNKNOWN_IF_TRUE = {"true": "info", "false": "ok", "null": "ok"}
 _IS_DESCENDING = {"asc": "null", "ascending": "null", "desc": "true", "descending": "true"}
@@ -149,6 +157,15 @@ def role_of(path: str) -> str | None:
             role if role in ("result", "outcome", "error", "found", "revision", "rows", "scan_more") else None
         )
     return None
+
+
+def is_parameter(path: str) -> bool:
+    """Whether the name of a field says that it changes what an operation does.
+
+    >>> is_parameter("ttl_ms"), is_parameter("input.lock_mode"), is_parameter("env")
+    (True, True, False)
+    """
+    return role_of(path) is not None or not set(_PARAMETERS.split()).isdisjoint(re.split("[._]", path))
 
 
 def words_of(path: str) -> Mapping[str, str]:

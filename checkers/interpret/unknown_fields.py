@@ -1,6 +1,7 @@
 """Decides which fields without a role are ignored, and asks about the others.
 
-Ignored are annotations, a field that is the same on every line, and the fields that Porcupine would ignore.
+Ignored are annotations, the fields that Porcupine would ignore, and a field that is the same on every line, unless its
+name is that of a parameter.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from splitbrain.checkers.history.scans import RANGE_NAMES
 from splitbrain.checkers.interpret.bounds import ask_about_end
 from splitbrain.checkers.interpret.layout import Cells, Layout, ask_about_field
-from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, role_of, word
+from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, is_parameter, word
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.words import is_nemesis
@@ -42,7 +43,7 @@ def unread_fields(
         values = [value for value in records.numbered(by_shape)[1] if value is not None]
         is_constant = len(values) == 1 and by_shape.count(None) == of_clients.count(False)
         is_on_a_range = word(layout.row(cells[shape], "").get("f")) in RANGE_NAMES
-        if is_constant and role_of(path) is None:
+        if is_constant and not is_parameter(path):
             yield name
         elif is_on_a_range and isinstance(values[0], str | int):
             questions.unknown_fields.append(path)

@@ -147,7 +147,7 @@ def _outcome_of_word(text: str) -> str | None:
 def rules_out(meaning: str, text: str) -> bool:
     """Whether an error is known not to have the meaning ``absent`` or ``mismatch``.
 
-    >>> [rules_out("absent", text) for text in ("leader not found", abort conflict, "server returned 404", "E17")]
+    >>> [rules_out("absent", text) for text in ("leader not found", "aborted", "server returned 404", "E17")]
     [True, True, False, False]
     """
     outcome = outcome_of(text)

@@ -229,7 +229,7 @@ def test_edn_as_knossos_stores_it():
      #jepsen.history.Op{:process 0, :type :invoke, :f :cas, :value [0 1], :time 99}
      {:process 0, :type :fail, :f :cas, :value [0 1], :time 7}
      {:process 1 :type :invoke :f :write :value #{1 "a\\nb" \\x true 1.5}})"""
-    history = parse_history(text.encode())
+    history = parse_history(text.encode(), order="lines")
     assert history.format == "edn"
     refused, write = history.operations
     assert (refused.status, refused.argument, refused.call_ns) == ("mismatch", (0, 1), None)

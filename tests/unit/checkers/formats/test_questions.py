@@ -457,3 +457,22 @@ def test_a_jepsen_log_whose_times_go_back_is_checked_in_both_orders(times, is_as
             check(file)
     else:
         assert check(file).valid == "valid"
+
+
+@pytest.mark.parametrize(
+    ("column", "cell"),
+    [("amount", 5), ("mode", "NX"), ("lock_mode", "shared"), ("ttl_ms", 50), ("permits", 2)],
+)
+def test_a_parameter_is_asked_about_although_it_is_the_same_on_every_line(column, cell):
+    table = f"client,op,key,{column},start,end\na,lock,L,{cell},1,2\nb,lock,L,{cell},3,4\n"
+    with pytest.raises(AmbiguousHistoryError, match=f'the field "{column}"'):
+        check(io.StringIO(table))
+
+
+def test_the_option_for_a_column_of_words_declares_no_outcome_that_the_user_has_not_seen():
+    table = (
+        "client,cmd,key,value,code,start,end\na,put,k,1,OK,1,2\na,get,k,1,OK,3,4\na,get,k,,NOT_FOUND,5,6\n"
+    )
+    with pytest.raises(AmbiguousHistoryError, match="--field outcome=code if it says"):
+        check(io.StringIO(table))
+    assert check(io.StringIO(table), fields=["outcome=code"]).valid == "invalid"

@@ -228,7 +228,7 @@ def test_multi_register_times_of_several_clocks_are_no_order():
         "{:process 1, :type :invoke, :f :txn, :time 30, :value [[:r :x nil]]}",
         "{:process 1, :type :ok, :f :txn, :time 20, :value [[:r :x 1]]}",
     ]
-    history = parse_history("\n".join(lines).encode())
+    history = parse_history("\n".join(lines).encode(), order="lines")
     assert run_checker(CheckerCall("multi-register"), history).valid == "valid"
 
 
