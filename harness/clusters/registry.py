@@ -34,7 +34,7 @@ class Provider(Protocol):
     def abilities_for(self, plan: Plan) -> Collection[str]:
         """Return the names of `nemesis.abilities` that this kind can have, without examining any machine."""
 
-    def check(self, plan: Plan) -> None:
+    def check(self, plan: Plan, system: Driver, /) -> None:
         """Raise `ConfigError` or `SetupError` if the actual machines cannot perform the plan."""
 
     def examine(self, config: Config) -> Examination:
@@ -71,8 +71,8 @@ def with_nodes(config: Config) -> Config:
     return provider_of(config.cluster).with_nodes(config) if config.cluster_kind.names_nodes else config
 
 
-def check(plan: Plan) -> None:
-    """Reject a plan that cannot be performed here, before anything of the run exists.
+def check(plan: Plan) -> Driver:
+    """Reject a plan that cannot be performed here, before anything of the run exists. Return its system.
 
     Raises:
         ConfigError: the cluster is unknown, or it or the system lacks a capability.
@@ -81,17 +81,18 @@ def check(plan: Plan) -> None:
     if not plan.config.cluster_kind.is_simulated:
         require_unix(f"cluster {plan.config.cluster!r}")
         availability.require(plan.config.cluster)
-    check_settings(plan)
+    system = check_settings(plan)
     if not plan.config.cluster_kind.is_simulated:
         from splitbrain.harness.clusters.real.faults import fuse_disks  # noqa: PLC0415 - slow to load
         from splitbrain.harness.clusters.real.host import watcher  # noqa: PLC0415 - slow to load
 
         fuse_disks.check(plan)
         watcher.start()  # a companion process that cleans up if this one is killed
-    _provider_for(plan.config).check(plan)
+    _provider_for(plan.config).check(plan, system)
+    return system
 
 
-def check_settings(plan: Plan) -> None:
+def check_settings(plan: Plan) -> Driver:
     """Do the part of `check` that builds, pulls, starts and contacts nothing."""
     config, is_simulated = plan.config, plan.config.cluster_kind.is_simulated
     if not is_simulated or config.depth == "whole":  # "whole" is the full-stack simulation
@@ -100,12 +101,13 @@ def check_settings(plan: Plan) -> None:
     system = system_of(config)
     _check_driver(config, system)
     if config.cluster_kind.is_external:  # its reasons come first: the general ones advise another cluster
-        provider_of(config.cluster).check(plan)
+        provider_of(config.cluster).check(plan, system)
     _check_abilities(plan, system)
     if not is_simulated:
         from splitbrain.harness.clusters.real import preflight  # noqa: PLC0415 - slow to load
 
         preflight.check(plan, system)
+    return system
 
 
 def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Cluster:

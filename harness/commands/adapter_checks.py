@@ -35,7 +35,6 @@ from splitbrain.harness.definition.drivers.options import sets_attribute
 from splitbrain.harness.definition.drivers.wiretap import can_listen_on
 from splitbrain.harness.definition.plan.model import profile_in
 from splitbrain.harness.definition.plan.operations import PlannedOp
-from splitbrain.harness.definition.plan.replication import has_free_size
 from splitbrain.harness.run.checks.design import undeclared_shards
 from splitbrain.harness.run.checks.hints import EVENTUAL_HINT
 from splitbrain.harness.run.checks.participation import check_participation
@@ -165,8 +164,11 @@ class Verifier:
         served: Sequence[str],
         settle_s: float = 0.0,
         timeout_s: float = TIMEOUT_S,
+        *,
+        has_free_size: bool = True,
     ) -> None:
         self._settle_s, self._timeout_s = settle_s, timeout_s
+        self._has_free_size = has_free_size
         self._cluster = cluster
         self._clients = clients
         self._system = system
@@ -809,7 +811,7 @@ class Verifier:
         if (count := len(self._cluster.client_nodes)) == 1:
             return Finding(what, "skipped", "there is only one node")
         if count < 3:
-            if len(self._cluster.nodes) < 3 and has_free_size(self._cluster.machines.plan.config):
+            if len(self._cluster.nodes) < 3 and self._has_free_size:
                 return Finding(what, "unknown", "this needs three nodes; add --nodes 3")
             return Finding(
                 what, "skipped", "this needs three nodes that serve clients, and the system has two"

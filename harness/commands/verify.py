@@ -40,11 +40,12 @@ from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.config.resolve import overlay, resolve
 from splitbrain.harness.definition.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.definition.drivers import adapter_errors, payloads
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.capabilities import Capability, capabilities_of, has_stubs
-from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.definition.drivers.options import sets_attribute
 from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.option_values import low_thresholds
+from splitbrain.harness.definition.plan.replication import has_free_size
 from splitbrain.harness.definition.workloads.own import Workload
 from splitbrain.harness.errors import (
     EXIT_CODES,
@@ -118,14 +119,14 @@ def main(args: argparse.Namespace) -> int:
     # A system's contracts are the names of the workloads whose operations it implements.
     workloads = [name for name in system.contracts if name != "causal"]
     if not workloads and ":" not in suite.config.workload:
-        suite = _with_workload_of_file(suite, adapter)
+        suite = _with_workload_of_file(suite, system)
     # `init` writes stubs for one workload. A suite that names another does not need them.
     if "workload" in suite.explicit and not has_stubs(adapter, suite.config.workload):
         workloads = [name for name in workloads if not has_stubs(adapter, name)]
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
     # With a fixed seed, a step that fails on `virtual` fails again.
     # With low thresholds, the nodes log snapshots of their own, which the adapter's patterns must not match.
-    thresholds = low_thresholds(config, 0) if sets_attribute(adapter, "snapshot_patterns") else {}
+    thresholds = low_thresholds(system) if sets_attribute(adapter, "snapshot_patterns") else {}
     tried = config.replace(system_options=thresholds | config.system_options)
     if workloads:
         tried = tried.replace(workload=workloads[0])
@@ -136,7 +137,7 @@ def main(args: argparse.Namespace) -> int:
         )
     draft = prepare(Resolved(tried, explicit), "draft", times="ignored")
     plan = draft.plan(seed=0)
-    clusters.check(plan)
+    tried_system = clusters.check(plan)
     console = Console(stderr=args.json)
     console.show_subject(subject_line(config, counted(len(plan.nodes), "node"), "checks of its adapter"))
     findings: list[Finding] = []
@@ -144,7 +145,7 @@ def main(args: argparse.Namespace) -> int:
         findings.append(WITHOUT_PROBE)
         _print_finding(WITHOUT_PROBE, console)
     with _log_directory(Path(config.store), findings) as directory:
-        cluster = clusters.make_cluster(plan, system_of(tried), directory)
+        cluster = clusters.make_cluster(plan, tried_system, directory)
         cluster.announce_waits(console.show)
         assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
 
@@ -162,6 +163,7 @@ def main(args: argparse.Namespace) -> int:
                     workloads,
                     declared_settle_s(config, adapter) or 0.0,
                     config.op_timeout_ms / 1000,
+                    has_free_size=has_free_size(tried_system, plan.config),
                 )
                 for checks in (
                     verifier.all(),
@@ -186,12 +188,12 @@ def main(args: argparse.Namespace) -> int:
         args,
         suite,
         config,
-        adapter,
+        system,
         _Outcome(findings, node_errors, duration and duration + budget, directory),
     )
 
 
-def _with_workload_of_file(suite: Resolved, adapter: System) -> Resolved:
+def _with_workload_of_file(suite: Resolved, system: Driver) -> Resolved:
     """Return the suite with the first workload in the adapter's file that can judge its own history.
 
     Raises:
@@ -199,12 +201,12 @@ def _with_workload_of_file(suite: Resolved, adapter: System) -> Resolved:
     """
     place = suite.config.system
     file = place.rpartition(":")[0]
-    for name, value in vars(sys.modules[type(adapter).__module__]).items():
+    for name, value in vars(sys.modules[type(system.adapter).__module__]).items():
         is_workload = inspect.isclass(value) and issubclass(value, Workload)
         if is_workload and not value.contract and (value.model or value.checkers is not Workload.checkers):
             return Resolved(suite.config.replace(workload=f"{file}:{name}"), (*suite.explicit, "workload"))
 
-    problem = f"the system {system_of(suite.config).name} supports no workload that is built in"
+    problem = f"the system {system.name} supports no workload that is built in"
     if command := _command_with_suite(place):
         raise ConfigError(f"{problem}; to verify it with its own, run `{command}`")
     _, system = flags.words_of(suite.config, ["system"])
@@ -245,7 +247,7 @@ class _Outcome(NamedTuple):
 
 
 def _conclude(
-    args: argparse.Namespace, suite: Resolved, config: Config, adapter: System, outcome: _Outcome
+    args: argparse.Namespace, suite: Resolved, config: Config, system: Driver, outcome: _Outcome
 ) -> int:
     """Print all that follows the findings, and return the exit code."""
     findings, node_errors, duration, directory = outcome
@@ -253,7 +255,8 @@ def _conclude(
     results = {finding.result for finding in findings}
     exit_code = EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
     logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
-    capabilities = capabilities_of(adapter)
+    assert system.adapter is not None, "`main` has checked that"
+    capabilities = capabilities_of(system.adapter)
     if args.verbose:
         _print_capabilities(capabilities, console)
     untested = UNTESTED_ON_EXTERNAL if config.cluster_kind.is_external else ""
@@ -264,7 +267,8 @@ def _conclude(
     if logs:
         rows.append(Row("logs", logs))
     else:
-        rows = [*_untested(suite, config, capabilities), *rows, *_next_step(args, suite, config)]
+        served = [name for name in system.contracts if name != "causal"]
+        rows = [*_untested(suite, config, served, capabilities), *rows, *_next_step(args, suite, served)]
     console.show("")
     console.show_rows(*rows)
     counts: Counter[str] = Counter(finding.result for finding in findings)
@@ -273,7 +277,7 @@ def _conclude(
     console.print_verdict(verdict, f"{counted(len(findings), 'check')} of the adapter: {totals}")
     if args.json:
         summary = {
-            "system": system_of(config).name,
+            "system": system.name,
             "findings": [item._asdict() for item in findings],
             "capabilities": [item.to_json() for item in capabilities],
             "code": "step-not-tested" if exit_code == EXIT_UNKNOWN else "",
@@ -347,8 +351,7 @@ def _print_logged_errors(cluster: RealCluster, findings: list[Finding], console:
             console.print_plain(line)
 
 
-def _next_step(args: argparse.Namespace, suite: Resolved, config: Config) -> list[Row]:
-    served = [name for name in system_of(config).contracts if name != "causal"]
+def _next_step(args: argparse.Namespace, suite: Resolved, served: list[str]) -> list[Row]:
     tested, given = clusters.with_nodes(suite.config), {"system", "cluster", *suite.explicit}
     if not args.system.endswith(".toml"):
         if served and tested.workload not in served:  # the adapter lacks the methods of the default
@@ -360,9 +363,10 @@ def _next_step(args: argparse.Namespace, suite: Resolved, config: Config) -> lis
     return [next_steps.step("look for bugs", shell_command("splitbrain", "nightly", args.system, *only))]
 
 
-def _untested(suite: Resolved, config: Config, capabilities: list[Capability]) -> list[Line]:
+def _untested(
+    suite: Resolved, config: Config, served: list[str], capabilities: list[Capability]
+) -> list[Line]:
     """Return a row on what the adapter does not yet let a sweep test."""
-    served = [name for name in system_of(config).contracts if name != "causal"]
     off = {}
     for item in capabilities:
         needs_faults = item.subject not in WITHOUT_FAULTS

@@ -20,6 +20,7 @@ from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.definition import config, plan
 from splitbrain.harness.definition.drivers.raft.driver import RaftDriver
 from splitbrain.harness.definition.drivers.raft.service import RaftService
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.target import LinkRule, Ruleset
@@ -171,7 +172,7 @@ def test_an_adapter_that_installs_nothing_may_use_any_program_of_the_image(tmp_p
             f"    def start(self, node): return [{program!r}]\n"
         )
         settings = config.Config(system=f"{adapter}:Db", cluster="docker", nodes=1, faults=())
-        docker.check(plan.draw(settings, 0))
+        docker.check(plan.draw(settings, 0), system_of(settings))
 
     check("perl")
     with pytest.raises(

@@ -99,7 +99,7 @@ def _abilities(client: Engine) -> Mapping[str, str]:
     return {name: how for name, how in abilities.COMPOSE.items() if has_freezer or name not in NO_FREEZER}
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, _system: Driver) -> None:
     """Reject a plan that cannot be performed on these containers; builds the images.
 
     Raises:

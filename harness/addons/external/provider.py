@@ -17,7 +17,6 @@ from splitbrain.harness.definition.config import Config, addresses
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.definition.drivers.custom_faults import faults_of
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.adapters.sql_table import TABLE, SqlSystem, SqlTable
@@ -51,14 +50,14 @@ def _check_faults(plan: Plan, adapter: System) -> None:
             )
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, system: Driver) -> None:
     """Raise `ConfigError` unless the user has named the nodes, and the adapter can keep to its own data."""
     config = plan.config
     if len(config.hosts) != len(plan.nodes):
         needed = f"{len(plan.nodes)} nodes" if config.hosts else "nodes"
         raise ConfigError(f"cluster 'external' needs {needed}; give each with --node HOST[:PORT]")
 
-    adapter = _confined_adapter(system_of(config))
+    adapter = _confined_adapter(system)
     _check_faults(plan, adapter)
 
     endpoints = endpoints_of(config.hosts, adapter.port)

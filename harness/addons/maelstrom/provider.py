@@ -28,9 +28,9 @@ def abilities_for(_plan: Plan) -> Collection[str]:
     return ABILITIES
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, system: Driver) -> None:
     """Also reject clock faults for nodes that run on real time."""
-    simulator.check(plan)
+    simulator.check(plan, system)
     # The tracer puts the nodes on virtual time; a string says why there is none.
     tracer_or_reason = tracer_of(plan.config)
     if not isinstance(tracer_or_reason, str):
@@ -44,6 +44,6 @@ def check(plan: Plan) -> None:
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
     register_inherited_secrets()
-    simulator.check(plan)
+    simulator.check(plan, system)
     # `resolve` replaces the references to credentials in the command by their values.
     return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)

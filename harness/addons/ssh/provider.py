@@ -70,7 +70,7 @@ async def _probe_host(site: Site, node: str) -> Abilities:
         raise SetupError(f"cluster 'ssh': {error}") from None
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, _system: Driver) -> None:
     """Reject a plan that cannot be performed on these hosts.
 
     Raises:

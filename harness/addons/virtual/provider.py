@@ -16,7 +16,6 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.registry import provider_of
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.base import Driver
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError
 
@@ -32,7 +31,7 @@ def with_nodes(config: Config) -> Config:
     return provider_of("compose").with_nodes(config)
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, system: Driver) -> None:
     """Raise `ConfigError` or `SetupError` if this machine cannot perform the plan; unpack its images."""
     if plan.config.via == "lb":
         raise ConfigError("cluster 'virtual' has no load balancer; give --via nodes or --via leader")
@@ -40,7 +39,7 @@ def check(plan: Plan) -> None:
     if plan.config.has_containers:
         from splitbrain.harness.addons.virtual import containers  # noqa: PLC0415 - loads only on Linux
 
-        containers.check(plan, system_of(plan.config), require_tracer())
+        containers.check(plan, system, require_tracer())
 
 
 def examine(config: Config) -> Examination:

@@ -33,7 +33,6 @@ from splitbrain.harness.clusters.real.host.cgroups import limits_of
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.base import Driver
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.abilities import NETWORK
@@ -89,14 +88,13 @@ async def _probe_container(containers: RunContainers) -> Abilities:
         await shells.leave_all()  # ends the shells through which it ran commands
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, system: Driver) -> None:
     """Reject a plan that cannot be performed in containers here; builds images that are missing.
 
     Raises:
         ConfigError: a fault has no backend.
         SetupError: there is no engine, or an image cannot be built.
     """
-    system = system_of(plan.config)
     service = system.service
     assert service is not None, "the registry has checked the driver"
     folders = filter(None, (plan.config.binaries, plan.config.upgrade_to))

@@ -51,7 +51,7 @@ def _cached_probe() -> Abilities:
     return measurement_cache.get_or_measure("local", probe, Abilities)
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, _system: Driver) -> None:
     """Reject a plan that this machine cannot perform.
 
     Raises:

@@ -25,7 +25,7 @@ def abilities_for(plan: Plan) -> Collection[str]:
     return abilities.WHOLE if plan.config.depth == "whole" else abilities.SIM
 
 
-def check(plan: Plan) -> None:
+def check(plan: Plan, _system: Driver) -> None:
     """Raise `ConfigError` for a plan that cannot be simulated here."""
     if plan.config.via == "lb":
         raise ConfigError("cluster 'sim' has no load balancer; give --via nodes or --via leader")
@@ -39,7 +39,7 @@ def examine(config: Config) -> Examination:
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
     """Create the cluster of one run."""
-    check(plan)
+    check(plan, system)
     assert system.simulation is not None, "the registry has checked the driver"
     if plan.config.depth == "whole":
         return cast("Cluster", parts.load("depth whole").WholeCluster(plan, system.simulation, run_dir))

@@ -54,7 +54,6 @@ from splitbrain.nemesis.plan.schedule import FaultEvent, allowed_values_hint, ch
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 from splitbrain.nemesis.plan.targeting import Layout
 from splitbrain.nemesis.plan.timing import Timing
-from splitbrain.nemesis.target import MemberTraits
 
 PLAN_VERSION = 1
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
@@ -263,12 +262,13 @@ def _fitted_to_system(
         faults = designs.without_leader(faults)
     if not config.cluster_kind.is_traced:
         faults = designs.without_optional_sites(faults)
-    member_traits = member_traits_of(config)
+    system = None if _service_of(config) is None else system_of(config)
+    member_traits = system.service.member_traits if system and system.service else None
     if member_traits is not None:
         faults = designs.with_supported_changes(faults, member_traits)
     if member_traits is None or member_traits.why_no_transfers or not has_leader(config):
         faults = designs.without_optional_transfers(faults)
-    if _service_of(config) is not None and not system_of(config).survives_total_outage:
+    if system is not None and not system.survives_total_outage:
         survivor = pick(streams.stream("nemesis/survivor"), nodes)
         faults = designs.without_total_outage(faults, nodes, survivor)
     return faults
@@ -334,12 +334,6 @@ def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
 
 def _service_of(config: Config) -> Service | None:
     return None if config.cluster_kind.is_simulated else drivers.by_name(config.system).service
-
-
-def member_traits_of(config: Config) -> MemberTraits | None:
-    """Return how the system's adapter changes members; None if it has no adapter."""
-    service = _service_of(config) and system_of(config).service
-    return service.member_traits if service else None
 
 
 def has_leader(config: Config) -> bool:

@@ -18,10 +18,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.config.choices import Choices
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.options import ON_NODE
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.model import node_names
 from splitbrain.harness.seeds import Streams
 from splitbrain.nemesis.draws import chance, pick
@@ -30,13 +30,13 @@ from splitbrain.nemesis.draws import chance, pick
 OWN_VALUE_PROBABILITY = 0.2
 
 
-def low_thresholds(config: Config, steps: int = 0) -> dict[str, Any]:
+def low_thresholds(system: Driver, steps: int = 0) -> dict[str, Any]:
     """Return a low value for each numeric option: the lowest listed one, or the one that is `steps` places above it.
 
     It is never the highest, unless that is the only one: of 10, 40 and 10,000, `steps=5` gives 40.
     """
     chosen = {}
-    for name, values in system_of(config).option_values.items():
+    for name, values in system.option_values.items():
         thresholds = _ascending_thresholds(values)
         if len(thresholds) > 1:
             thresholds.pop()  # the highest is usually the default, which a short run never reaches
@@ -65,14 +65,14 @@ def _ascending_thresholds(values: Sequence[Any]) -> list[float]:
     return sorted(thresholds)
 
 
-def places(config: Config, *, has_low_thresholds: bool) -> dict[str, tuple[int, ...]]:
+def places(system: Driver, config: Config, *, has_low_thresholds: bool) -> dict[str, tuple[int, ...]]:
     """Return each option that a run may vary, with the first place in its list of each listed value.
 
     Those of [10_000, 10, 10] are (0, 1, 1). Unlike the values, they can always be hashed.
     """
-    fixed = {*config.system_options, *(low_thresholds(config) if has_low_thresholds else ())}
+    fixed = {*config.system_options, *(low_thresholds(system) if has_low_thresholds else ())}
     by_option = {}
-    for name, values in system_of(config).option_values.items():
+    for name, values in system.option_values.items():
         if name not in fixed:
             texts = [repr(value) for value in values]  # unlike 1 and True, their texts differ
             by_option[name] = tuple(map(texts.index, texts))
@@ -81,14 +81,13 @@ def places(config: Config, *, has_low_thresholds: bool) -> dict[str, tuple[int, 
 
 def propose(choices: Choices, dealt: Mapping[str, int]) -> None:
     """Propose for each option the value at its `dealt` place."""
-    listed = system_of(choices.config).option_values
+    listed = choices.system.option_values
     drawn = {name: listed[name][place] for name, place in dealt.items()}
     choices.propose("drawn from the adapter's `option_values`", system_options=drawn)
 
 
-def propose_for_nodes(choices: Choices, given: Config, seed: int) -> None:
+def propose_for_nodes(choices: Choices, system: Driver, given: Config, seed: int) -> None:
     """Give some nodes their own values of the adapter's `per_node_options`. `given` holds the user's settings."""
-    system = system_of(given)
     per_node_options = system.adapter.per_node_options if system.adapter else ()
     drawn = {}
     for name, values in system.option_values.items():

@@ -9,18 +9,18 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config, obstacles
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.obstacles import Obstacle, give, lack
 from splitbrain.harness.definition.config.requirements import waived
 from splitbrain.harness.definition.config.system_profiles import APPLICATION
 from splitbrain.harness.definition.config.table import SETTINGS
-from splitbrain.harness.definition.drivers.tuning import system_of
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan.model import has_leader, has_several_roles, profile_of, turn_s
 from splitbrain.harness.definition.plan.option_values import low_thresholds
 from splitbrain.harness.definition.plan.search import WORKLOAD_OPS_MIN
@@ -69,7 +69,7 @@ class ReplicationFocus:
     background: str = ""
     failovers: float = VIRTUAL_WINDOWS * WINDOW
     restarts: float = 0.0
-    seconds: Callable[[Config, int], float] = lambda _config, _seed: 0.0
+    seconds: Callable[[Choices, int], float] = lambda _choices, _seed: 0.0
     fault_share: float = 0.0
     fault_intensity: float = 1.0
     nodes: Sequence[int] = (3,)
@@ -89,17 +89,16 @@ class ReplicationFocus:
     stop_after_faults: bool = False
 
 
-def is_replicated(config: Config) -> bool:
+def is_replicated(system: Driver, config: Config) -> bool:
     """Whether a workload runs on several real servers that hold the same data."""
     if config.cluster_kind.is_simulated or config.scenario is not None or config.nodes < 2:
         return False
-    service = system_of(config).service
+    service = system.service
     return service is not None and (service.has_leader or profile_of(config).name != APPLICATION.name)
 
 
-def why_no_failover(config: Config) -> Obstacle | None:
+def why_no_failover(system: Driver, config: Config) -> Obstacle | None:
     """Return why the leader of a replicated system cannot be replaced by a majority."""
-    system = system_of(config)
     if config.leaderless:
         obstacle: Obstacle | None = lack("the system has no leader")
     elif system.service is None or not system.service.has_leader:
@@ -107,21 +106,21 @@ def why_no_failover(config: Config) -> Obstacle | None:
     elif config.failover_s == 0:
         obstacle = lack("the system has no failover")
     else:
-        obstacle = why_no_majority(config)
+        obstacle = why_no_majority(system, config)
     return obstacle and obstacle.about(obstacles.LEADS)
 
 
-def why_no_majority(config: Config) -> Obstacle | None:
+def why_no_majority(system: Driver, config: Config) -> Obstacle | None:
     """Return why a majority cannot do without some node."""
     if config.nodes >= 3:
         return None
     reason = "there are fewer than 3 nodes"
-    return give(reason, "--nodes", "3") if has_free_size(config) else lack(reason)
+    return give(reason, "--nodes", "3") if has_free_size(system, config) else lack(reason)
 
 
-def has_free_size(config: Config) -> bool:
+def has_free_size(system: Driver, config: Config) -> bool:
     """Whether a sweep may choose the number of nodes, unless the user has."""
-    return not (system_of(config).node_count or config.hosts or config.damaged_nodes)
+    return not (system.node_count or config.hosts or config.damaged_nodes)
 
 
 def has_rare_operations(config: Config) -> bool:
@@ -160,7 +159,7 @@ def _propose_focus(focus: ReplicationFocus, choices: Choices, seed: int) -> None
     streams, config, propose = Streams(seed), choices.config, partial(choices.propose, choices.by_kind)
     choices.require(choices.by_kind, faults=tuple(filter(None, (focus.fault, focus.background))))
     if focus.follows:
-        focus = _following(focus, config, choices.explicit)
+        focus = _following(focus, choices)
     if not has_rare_operations(config):
         _propose_load(focus, choices)
     if config.cluster_kind.is_traced:
@@ -168,7 +167,7 @@ def _propose_focus(focus: ReplicationFocus, choices: Choices, seed: int) -> None
     if focus.fault and config.failover_s is None:  # our own store, which is never measured
         propose(failover_s=turn_s(config))
     propose(fault_intensity=config.fault_intensity * focus.fault_intensity)
-    if focus.nodes and config.nodes > 1 and has_free_size(config):
+    if focus.nodes and config.nodes > 1 and has_free_size(choices.system, config):
         propose(nodes=pick(streams.stream("search/nodes"), focus.nodes))
     timeout_ms = max(
         config.op_timeout_ms,
@@ -186,18 +185,18 @@ def _propose_focus(focus: ReplicationFocus, choices: Choices, seed: int) -> None
         propose(workload_options=options)
     if focus.has_low_thresholds:
         threshold_steps = pick(streams.stream("search/threshold_steps"), focus.threshold_steps)
-        propose(system_options=low_thresholds(config, threshold_steps))
-    if focus.bare_majorities and serves_with_majority(choices.config):
+        propose(system_options=low_thresholds(choices.system, threshold_steps))
+    if focus.bare_majorities and serves_with_majority(choices.system, choices.config):
         propose(bare_majorities=True)
 
 
-def _following(focus: ReplicationFocus, config: Config, explicit: Collection[str]) -> ReplicationFocus:
+def _following(focus: ReplicationFocus, choices: Choices) -> ReplicationFocus:
     """Lower the rate, or do without `follow`: eventual consistency needs planned reads, and so may the user's keys."""
-    options = config.workload_options
+    options = choices.config.workload_options
     if (
-        config.workload != "register"
-        or system_of(config).is_eventually_consistent
-        or not KEY_SETTINGS.isdisjoint(explicit)
+        choices.config.workload != "register"
+        or choices.system.is_eventually_consistent
+        or not KEY_SETTINGS.isdisjoint(choices.explicit)
         or options.get("readers")
         or options.get("early_keys")
         or options.get("follow") is False
@@ -206,18 +205,16 @@ def _following(focus: ReplicationFocus, config: Config, explicit: Collection[str
     return dataclasses.replace(focus, ops_per_failover=FOLLOWING_RATE_SHARE * focus.ops_per_failover)
 
 
-def serves_with_majority(config: Config) -> bool:
+def serves_with_majority(system: Driver, config: Config) -> bool:
     """Whether any majority must be able to serve. Of many nodes, or different roles, only a promise says that."""
-    system = system_of(config)
     is_promised = system.service is not None and system.service.promises_majority
     is_usual = system.serves_with_majority and not has_several_roles(config) and config.nodes <= VOTERS_MAX
-    can_lose_a_node = not why_no_failover(config) if has_leader(config) else config.nodes >= 3
+    can_lose_a_node = not why_no_failover(system, config) if has_leader(config) else config.nodes >= 3
     return can_lose_a_node and (is_promised or is_usual)
 
 
-def stall_bound_s(config: Config, backoff_s: float = 0.0, startup_s: float = 0.0) -> float:
+def stall_bound_s(system: Driver, config: Config, backoff_s: float = 0.0, startup_s: float = 0.0) -> float:
     """Return how long a healthy majority may stall, given its nodes' backoff and the time of their first start."""
-    system = system_of(config)
     if system.adapter and system.adapter.stall_bound_s is not None:
         return system.adapter.stall_bound_s + backoff_s
     failover_s = max(config.failover_s or 0.0, system.election_s or 0.0, 0.5)
@@ -228,7 +225,7 @@ def stall_bound_s(config: Config, backoff_s: float = 0.0, startup_s: float = 0.0
 def _length_s(focus: ReplicationFocus, choices: Choices, seed: int, longest_s: float) -> tuple[float, str]:
     """Return the length of a run, and its reason."""
     config = choices.config
-    fixed_s, restart_s = focus.seconds(config, seed), config.restart_s or 1.0
+    fixed_s, restart_s = focus.seconds(choices, seed), config.restart_s or 1.0
     parts_s = {
         f"{fixed_s:.0f} s for this kind of run": fixed_s,
         f"{focus.failovers:g} failovers of {_failover_text(choices)}": focus.failovers * turn_s(config),

@@ -19,11 +19,11 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import SCAN
 from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, give, omit
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.key_prefixes import costs_foreign_keys
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.replication import has_rare_operations
 from splitbrain.harness.definition.plan.search import WORKLOAD_OPS_MIN
 from splitbrain.harness.seeds import Streams, below
@@ -39,7 +39,7 @@ OPTIONAL_OPERATIONS = {"register": ("delete", SCAN), "watch": ("delete",)}
 
 def propose_workload(choices: Choices, turn: int, *, has_calm_periods: bool) -> None:
     """Propose the workload of a group's turn."""
-    config, system = choices.config, system_of(choices.config)
+    config, system = choices.config, choices.system
     if WORKLOAD_SETTINGS.intersection(choices.explicit):
         return
     others = [
@@ -67,7 +67,7 @@ def propose_workload(choices: Choices, turn: int, *, has_calm_periods: bool) -> 
 
 def propose_operations(choices: Choices, *, needs_early_keys: bool = False) -> None:
     """Apply rules 3 and 4."""
-    workload, system = choices.config.workload, system_of(choices.config)
+    workload, system = choices.config.workload, choices.system
 
     def propose(**options: bool) -> None:
         choices.propose(choices.by_kind, workload_options=options)
@@ -79,16 +79,17 @@ def propose_operations(choices: Choices, *, needs_early_keys: bool = False) -> N
         without_cas = replace(
             choices.config, workload_options={"cas": False} | choices.config.workload_options
         )
-        if why_not_sent(choices.config, "delete") and not why_not_sent(without_cas, "delete"):
+        if why_not_sent(system, choices.config, "delete") and not why_not_sent(system, without_cas, "delete"):
             propose(cas=False)
-    propose(**{f: True for f in OPTIONAL_OPERATIONS.get(workload, ()) if not why_not_sent(choices.config, f)})
+    optional = OPTIONAL_OPERATIONS.get(workload, ())
+    propose(**{f: True for f in optional if not why_not_sent(system, choices.config, f)})
     if system.pages_scans and choices.config.workload_options.get(SCAN) and not choices.config.payload_bytes:
         propose(paged_scans=False)
 
 
-def why_not_sent(config: Config, f: str) -> Obstacle | None:
+def why_not_sent(system: Driver, config: Config, f: str) -> Obstacle | None:
     """Return why a sweep leaves one of `OPTIONAL_OPERATIONS` out of a run."""
-    system, switch = system_of(config), ("--option", f"{f}=true")
+    switch = ("--option", f"{f}=true")
     optional = partial(Obstacle, Cause.SETTING, remedy=f"give {' '.join(switch)}", gives=switch)
     obstacles = (
         (config.workload_options.get(f) is False, give(f"the workload's option `{f}` is false", *switch)),

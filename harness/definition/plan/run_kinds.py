@@ -26,12 +26,11 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.obstacles import Obstacle, give
 from splitbrain.harness.definition.config.requirements import with_added_faults
 from splitbrain.harness.definition.config.situations import OPENING_SEEDS
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import (
     option_values,
     pairs,
@@ -145,7 +144,7 @@ def configure_seed(sweep: Sweep, seed: int, times: Mapping[str, Any] = {}) -> Ch
         replication.for_seed(background.under(row.focus), choices, seed)
         option_values.propose(choices, option_places)
     storage.propose_payloads(choices, row.focus.payload_bytes, seed)
-    option_values.propose_for_nodes(choices, sweep.config, seed)
+    option_values.propose_for_nodes(choices, sweep.system, sweep.config, seed)
     if choices.config.workload == "watch":  # a compaction discards the events that watches read
         storage.add_harmless_faults(choices, sweep)
     requests.propose_operations(choices)
@@ -198,7 +197,7 @@ def kinds_by_option(sweep: Sweep) -> list[RunKind]:
     """
     if _has_one_kind(sweep.config):
         return []
-    dealer, listed = _Dealer(sweep), system_of(sweep.config).option_values
+    dealer, listed = _Dealer(sweep), sweep.system.option_values
     if not listed:
         return []
     full_seeds = [seed for seed in range(dealer.cycle) if dealer.deal(seed)[0].group is Group.FULL]
@@ -260,7 +259,7 @@ class _Dealer:
         suitable = [background for background in run_table.BACKGROUNDS if background.suits(self._sweep)]
         backgrounds = tuple(background for background in suitable for _ in range(background.weight))
         options = {
-            is_low: option_values.places(self._sweep.config, has_low_thresholds=is_low)
+            is_low: option_values.places(self._sweep.system, self._sweep.config, has_low_thresholds=is_low)
             for is_low in (False, True)
         }
         runs = []

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.obstacles import Obstacle
 from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK, SLOW_DISKS_CHECK, Situation
@@ -151,16 +152,17 @@ FIRST_CHANGE_S = 4.0
 STALL_MARGIN, STALL_BOUND_S_MAX = 1.35, 180.0
 
 
-def _long_partition_s(config: Config, _seed: int) -> float:
+def _long_partition_s(choices: Choices, _seed: int) -> float:
+    config = choices.config
     if has_rare_operations(config):
         return LONG_AT_FULL_RATE_S
     if not config.cluster_kind.is_traced:  # real time is worth it only where either side might act alone
         return LONG_AT_FULL_RATE_S if has_leader(config) else LONG_WITHOUT_FAILOVER_S
-    return LONG_WITHOUT_FAILOVER_S if why_no_failover(config) else LONG_VIRTUAL_S
+    return LONG_WITHOUT_FAILOVER_S if why_no_failover(choices.system, config) else LONG_VIRTUAL_S
 
 
-def _stalls_s(count: int, config: Config, _seed: int) -> float:
-    return count * STALL_MARGIN * min(stall_bound_s(config), STALL_BOUND_S_MAX)
+def _stalls_s(count: int, choices: Choices, _seed: int) -> float:
+    return count * STALL_MARGIN * min(stall_bound_s(choices.system, choices.config), STALL_BOUND_S_MAX)
 
 
 _LONG_PARTITION = ReplicationFocus(
@@ -181,7 +183,7 @@ BASIC_CHECKS = (
         rule="A read through any node must see every write that was acknowledged before it began.",
         focus=ReplicationFocus(
             failovers=0,
-            seconds=lambda _config, _seed: NO_FAULTS_S,
+            seconds=lambda _choices, _seed: NO_FAULTS_S,
             via="nodes",
             read_percents=(50,),
             ops_per_key=20,
@@ -336,7 +338,7 @@ BASIC_CHECKS = (
         families=("membership", "kill"),
         focus=ReplicationFocus(
             fault="basic-replaced-node",
-            seconds=lambda _config, _seed: FIRST_CHANGE_S,
+            seconds=lambda _choices, _seed: FIRST_CHANGE_S,
             failovers=7,
             restarts=2,
             ops_per_failover=10,
@@ -492,8 +494,8 @@ REPLICATION_ROUND = (
 LONG_RUN_S, LONG_RUN_WITHOUT_FAILOVER_S = (30.0, 180.0), (30.0, 360.0)
 
 
-def _long_run_s(config: Config, seed: int) -> float:
-    limits_s = LONG_RUN_WITHOUT_FAILOVER_S if why_no_failover(config) else LONG_RUN_S
+def _long_run_s(choices: Choices, seed: int) -> float:
+    limits_s = LONG_RUN_WITHOUT_FAILOVER_S if why_no_failover(choices.system, choices.config) else LONG_RUN_S
     return log_uniform(Streams(seed).stream("search/time_limit_s"), *limits_s)
 
 

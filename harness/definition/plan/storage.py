@@ -21,8 +21,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.obstacles import Obstacle, give, other_cluster
 from splitbrain.harness.definition.config.system_profiles import (
     DISK_ERROR,
@@ -31,7 +31,6 @@ from splitbrain.harness.definition.config.system_profiles import (
     POWER_LOSS,
 )
 from splitbrain.harness.definition.drivers import payloads
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.model import (
     catalogue_of,
@@ -242,7 +241,7 @@ def node_count(sweep: Sweep) -> int:
     config = sweep.config
     is_fixed = (
         "nodes" in sweep.explicit
-        or not replication.has_free_size(config)
+        or not replication.has_free_size(sweep.system, config)
         or sweep.why_no_failpoints()
         or sweep.why_no_leader_changes()
         or has_several_roles(config)
@@ -255,7 +254,7 @@ def for_seed(focus: StorageFocus, sweep: Sweep, choices: Choices, seed: int) -> 
     """Propose the settings of a seed."""
     streams = Streams(seed)
     choices.propose(choices.by_kind, nodes=node_count(sweep))
-    if focus.bare_majorities and replication.serves_with_majority(choices.config):
+    if focus.bare_majorities and replication.serves_with_majority(choices.system, choices.config):
         choices.propose(choices.by_kind, bare_majorities=True)
     if not focus.failpoint:
         _propose_load(focus, choices, streams)
@@ -297,7 +296,7 @@ def _why_faults_are_fixed(sweep: Sweep) -> Obstacle | None:
 def propose_payloads(choices: Choices, wanted_bytes: int, seed: int) -> None:
     """Propose a size of payloads, as far as it fits the system's limit for one key and ours for a run."""
     config = choices.config
-    key_bytes_max = system_of(config).payload_bytes_max
+    key_bytes_max = choices.system.payload_bytes_max
     if not (wanted_bytes and key_bytes_max and config.workload in payloads.WORKLOADS):
         return
     planned, _ = workloads.by_name(config.workload).plan(config, workloads.settings_of(config), Streams(seed))
@@ -329,7 +328,7 @@ def _propose_light_load(focus: StorageFocus, choices: Choices, streams: Streams)
         propose(unique_values=True)
         if focus.inserts:
             options = MAINTENANCE_OPTIONS if focus.has_maintenance else INSERT_OPTIONS
-            declared = system_of(config).workload_defaults.get("register", {})
+            declared = choices.system.workload_defaults.get("register", {})
             propose(**INSERT_LOAD, workload_options={**options, **declared})
 
 

@@ -8,8 +8,8 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config, obstacles
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, lack, omit, other_cluster
 from splitbrain.harness.definition.config.requirements import draws_failpoints, fault_kinds, with_added_faults
 from splitbrain.harness.definition.config.system_profiles import CLOCK, POWER_LOSS
@@ -22,10 +22,10 @@ from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.model import (
     has_leader,
     has_several_roles,
-    member_traits_of,
     profile_of,
 )
 from splitbrain.nemesis.plan.families import family_of
+from splitbrain.nemesis.target import MemberTraits
 
 #: Any value of these settings is the user's choice, since they are off by default.
 _SWITCHES = ("require_effect", "upgrade_to", "fault_length_s", "spared")
@@ -61,7 +61,7 @@ class Sweep:
 
     @cached_property
     def _is_replicated(self) -> bool:
-        return replication.is_replicated(self.config)
+        return replication.is_replicated(self.system, self.config)
 
     def is_replicated(self) -> bool:
         """Whether several servers hold the same data."""
@@ -84,7 +84,7 @@ class Sweep:
             has_time
             and self.is_replicated()
             and has_leader(config)
-            and replication.serves_with_majority(config)
+            and replication.serves_with_majority(self.system, config)
         )
 
     def follows_syncs(self) -> bool:
@@ -98,13 +98,17 @@ class Sweep:
 
     def changes_members(self) -> bool:
         """Whether the adapter has the methods for that. If not, the reach names them."""
-        traits = member_traits_of(self.config)
-        return self.is_replicated() and traits is not None and not traits.why_no_changes
+        traits = self._member_traits()
+        return traits is not None and not traits.why_no_changes
 
     def transfers_leadership(self) -> bool:
         """Like `changes_members`."""
-        traits = member_traits_of(self.config)
-        return self.is_replicated() and traits is not None and not traits.why_no_transfers
+        traits = self._member_traits()
+        return traits is not None and not traits.why_no_transfers
+
+    def _member_traits(self) -> MemberTraits | None:
+        service = self.system.service
+        return service.member_traits if service is not None and self.is_replicated() else None
 
     def has_dependent_roles(self) -> bool:
         """Whether the system is an application, or has a fixed primary."""
@@ -142,13 +146,13 @@ class Sweep:
         return lack(f"the fault {family} does not apply to the system")
 
     def why_no_failover(self) -> Obstacle | None:
-        return replication.why_no_failover(self.config)
+        return replication.why_no_failover(self.system, self.config)
 
     def why_no_total_outage(self) -> Obstacle | None:
         return None if self.system.survives_total_outage else self.system.obstacle_to(TOTAL_OUTAGES)
 
     def why_no_majority(self) -> Obstacle | None:
-        return replication.why_no_majority(self.config)
+        return replication.why_no_majority(self.system, self.config)
 
     def why_not_long(self) -> Obstacle | None:
         """A run of minutes needs virtual time and a low rate."""

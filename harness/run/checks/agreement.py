@@ -35,7 +35,7 @@ def check_agreement(ops: Sequence[Op], components: Components, record: RunRecord
     if (
         record.settled_index is None
         or config.workload not in EVENTUAL_CHECKERS
-        or not replication.is_replicated(config)
+        or not replication.is_replicated(components.system, config)
     ):
         return ()
     # A model judges these reads itself, and lets an indeterminate write fall between them.

@@ -108,9 +108,9 @@ def design_of(system: Driver, config: Config, record: RunRecord) -> Design:
 
 
 def _why_no_majority(system: Driver, config: Config) -> str:
-    if not replication.is_replicated(config):
+    if not replication.is_replicated(system, config):
         return "the system is not replicated"
-    if replication.serves_with_majority(config):
+    if replication.serves_with_majority(system, config):
         return ""
     if has_leader(config) and config.failover_s == 0:
         return "the primary is fixed"

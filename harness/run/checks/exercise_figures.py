@@ -114,7 +114,7 @@ def exercise_of(
                 # A workload whose methods are still the stubs of `init` cannot run, so it is no gap.
                 if name == config.workload or not (system.adapter and has_stubs(system.adapter, name)):
                     workloads[name] = int(name == config.workload)
-        if replication.is_replicated(config):
+        if replication.is_replicated(system, config):
             situations = count_situations(ops, record, config, design)
             untried |= _replication_gaps(system, config, design, situations)
 
@@ -264,12 +264,12 @@ def _other_gaps(system: Driver, config: Config, record: RunRecord) -> _Gaps:
 
 def _replication_gaps(system: Driver, config: Config, design: Design, situations: Mapping[str, int]) -> _Gaps:
     assert system.service is not None, "a replicated system runs on real nodes"
-    has_failover = not replication.why_no_failover(config) and not design.is_leaderless
+    has_failover = not replication.why_no_failover(system, config) and not design.is_leaderless
     untried: _Gaps = {}
     if not system.service.tells_digests:
         untried[obstacles.DIGESTS] = system.obstacle_to("digests")
     if not system.service.has_leader:
-        untried[obstacles.LEADS] = replication.why_no_failover(config)
+        untried[obstacles.LEADS] = replication.why_no_failover(system, config)
     elif has_failover and not design.names_terms:
         untried[obstacles.TERMS] = _NO_TERMS
     if has_failover and system.service.member_traits is not None:

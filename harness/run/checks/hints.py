@@ -41,7 +41,7 @@ def hints_for(
         return
     if "linearizable" in failed and _ignores_deletes(ops):
         yield DELETE_HINT
-    if not replication.is_replicated(config):  # the other hints are about replicas
+    if not replication.is_replicated(system, config):  # the other hints are about replicas
         return
     if _may_be_lag(failed, components, record):
         yield EVENTUAL_HINT

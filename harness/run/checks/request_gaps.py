@@ -36,7 +36,7 @@ def _obstacle(ops: Sequence[Op], system: Driver, config: Config, f: str) -> Obst
     if errors:
         return Obstacle(Cause.SEEDS, "none succeeded", "look at their errors in the history")
     if config.workload == "register":
-        return why_not_sent(config, f) or by_sweep(f"--option {f}=true")
+        return why_not_sent(system, config, f) or by_sweep(f"--option {f}=true")
     flag = "--workload register"
     other_workload = by_sweep(flag) if "register" in system.sweep_workloads else give("", *flag.split())
     return system.obstacle_to_operation("register", f) or other_workload

@@ -200,7 +200,7 @@ class Stalls:
         # Time 0 is when the cluster was ready, so the time of the first event says how long its start took.
         startup_s = -record.events[0].at_s if record.events else 0.0
         # A function from the nodes' backoff to the bound, both in seconds.
-        self._bound_s = cache(partial(replication.stall_bound_s, config, startup_s=startup_s))
+        self._bound_s = cache(partial(replication.stall_bound_s, system, config, startup_s=startup_s))
 
         self._untimed_recovery_s = _untimed_recovery_s(system, record, self.design)
 

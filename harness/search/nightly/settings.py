@@ -39,8 +39,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.registry import check_settings
 from splitbrain.harness.definition import config as configs
+from splitbrain.harness.definition.choices import Fit
 from splitbrain.harness.definition.config import Config, Resolved, paths
-from splitbrain.harness.definition.config.choices import Fit
 from splitbrain.harness.definition.config.credentials.settings import with_secrets_of
 from splitbrain.harness.definition.config.resolve import (
     ACCEPT_KEYS,

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config import Config, availability
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.search.reproduce import trials
 from splitbrain.harness.search.reproduce.corpus import Saved
@@ -43,7 +43,7 @@ def config_of(config: Config) -> Config:
         raise ConfigError(f"its suite now runs on {config.cluster}")
     if runs_in_simulator(config):
         return trials.moved_config(config, "sim")
-    kind, system = config.cluster_kind, system_of(config)
+    kind, system = config.cluster_kind, resolve(config).system
     if kind.needs_hosts or "virtual" not in trials.destinations(config):
         raise ConfigError("its servers are installed on other hosts, or in running containers")
     if why := availability.why_unavailable("virtual"):

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import msgspec
 
 from splitbrain.checkers.validity import Validity
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.config.own_code import short

@@ -20,8 +20,8 @@ from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.config.paths import is_image_archive, map_paths
 from splitbrain.harness.definition.config.table import Setting
 from splitbrain.harness.definition.drivers.base import Driver
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.store.own_files import Release, file_of, is_own, releases
 
 DIGEST_DIGITS = 16
@@ -43,7 +43,7 @@ class PlanCode:
     def read(cls, plan: Plan) -> Self:
         """Read the files and the images of a validated plan."""
         config = plan.config
-        system = None if config.cluster_kind.is_simulated else system_of(config)
+        system = None if config.cluster_kind.is_simulated else resolve(config).system
         in_settings = _files_in_settings(config)
         programs = [] if system is None else _programs(plan, system)
         adapter_class = object if system is None else type(system.adapter)

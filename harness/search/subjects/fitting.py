@@ -1,4 +1,4 @@
-"""Proposes the settings that fit the system under test (`harness.definition.config.choices`).
+"""Proposes the settings that fit the system under test (`harness.definition.choices`).
 
 The defaults suit the reference Raft. For any other system, the failover and restart times come from the user, from the
 adapter, or from a measurement. They determine the pauses between faults, the timeouts and the length of a run. The
@@ -28,13 +28,13 @@ from msgspec.structs import replace
 from splitbrain.harness import clusters
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition import workloads
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import DEFAULT_FAULTS, Config
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.config.flags import FITTED
 from splitbrain.harness.definition.config.requirements import fault_kinds, waives_failover
 from splitbrain.harness.definition.config.table import OPERATIONS_MAX, SETTINGS
+from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.capabilities import KILLS
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
@@ -96,7 +96,7 @@ def scale_to_times(choices: Choices) -> dict[str, Any]:
     config, timing = choices.config, plans.timing_of(choices.config)
     if timing is None or not _all_kinds(config):
         return {}
-    if timing.restart_ms > timing.unit_ms and not _scope_of_faults(config).restarted:
+    if timing.restart_ms > timing.unit_ms and not _scope_of_faults(choices.system, config).restarted:
         choices.propose("no fault restarts a node", restart_s=0.0)
         timing = timing._replace(restart_ms=1000 * (choices.config.restart_s or 0.0))
     times = f"a failover of {timing.failover_ms / 1000:g} s and a restart of {timing.restart_ms / 1000:g} s"
@@ -111,19 +111,18 @@ def scale_to_times(choices: Choices) -> dict[str, Any]:
     }
 
 
-def _scope_of_faults(config: Config) -> Scope:
+def _scope_of_faults(system: Driver, config: Config) -> Scope:
     """Return what the runs of these settings may do to each node, whatever their seeds."""
     failover_s = 1.0 if config.failover_s is None else config.failover_s
     sample = replace(config, time_limit_s=SAMPLE_RUN_S, failover_s=failover_s, restart_s=1.0, rate_hz=1.0)
     sample = replace(sample, fault_interval_s=1.0, fault_intensity=1.0, fault_length_s=None)
     sample = replace(sample, liveness=False, bare_majorities=False)
-    return _scope_in([plans.draw(sample, seed) for seed in range(SAMPLE_RUNS)])
+    return _scope_in(system, [plans.draw(sample, seed) for seed in range(SAMPLE_RUNS)])
 
 
-def _scope_in(drawn: Sequence[plans.Plan]) -> Scope:
+def _scope_in(system: Driver, drawn: Sequence[plans.Plan]) -> Scope:
     config, nodes = drawn[0].config, drawn[0].nodes
-    service = system_of(config).service
-    exits_on_skew = service is not None and bool(service.clock_exit_message)
+    exits_on_skew = system.service is not None and bool(system.service.clock_exit_message)
     events = [event for plan in drawn for event in plan.faults]
     scope = scope_of(events, nodes, exits_on_skew=exits_on_skew)
     if profile_of(config).has_dependent_roles:  # under any fault, a service may exit because it lacks another
@@ -166,7 +165,7 @@ def _derived_settings(config: Config, timing: Timing) -> dict[str, Any]:
 
 def propose_system_defaults(choices: Choices, log: Log) -> None:
     """Propose the adapter's defaults, and only the default faults that can apply."""
-    config, system = choices.config, system_of(choices.config)
+    config, system = choices.config, choices.system
     choices.propose(DECLARED, workload_options=dict(system.workload_defaults.get(config.workload, {})))
     if system.node_count and not config.hosts:
         choices.propose(DECLARED, nodes=system.node_count)
@@ -179,12 +178,12 @@ def propose_system_defaults(choices: Choices, log: Log) -> None:
     rate_hz_max = EXTERNAL_RATE_HZ if is_external else profile_of(choices.config).rate_hz_max
     choices.propose(SYSTEM_DEFAULT, rate_hz=min(config.rate_hz, rate_hz_max))
     if config.faults == DEFAULT_FAULTS and "faults" not in choices.explicit:
-        choices.propose(SYSTEM_DEFAULT, faults=() if is_external else _applicable_faults(choices.config, log))
+        choices.propose(SYSTEM_DEFAULT, faults=() if is_external else _applicable_faults(choices, log))
 
 
-def _applicable_faults(config: Config, log: Log) -> tuple[str, ...]:
+def _applicable_faults(choices: Choices, log: Log) -> tuple[str, ...]:
     """Leave out the default faults that cannot apply, each with a note; with `upgrade_to`, add an upgrade."""
-    system = system_of(config)
+    config, system = choices.config, choices.system
     why_inapplicable = dict(system.inapplicable_faults)
     if not system.persists_data:
         why_inapplicable.setdefault("kill", system.why_no(KILLS))
@@ -207,7 +206,7 @@ def _applicable_faults(config: Config, log: Log) -> tuple[str, ...]:
 def propose_declared_times(choices: Choices, *, will_measure: bool) -> None:
     """Complete the user's times with the adapter's. A restart time counts only if the failover time will be known."""
     config = choices.config
-    if _all_kinds(config) and (adapter := system_of(config).adapter) is not None:
+    if _all_kinds(config) and (adapter := choices.system.adapter) is not None:
         _complete(choices, "a single node has no failover", failover_s=0.0 if config.nodes == 1 else None)
         _complete(choices, DECLARED, failover_s=adapter.failover_s)
         if will_measure or choices.config.failover_s is not None:
@@ -221,7 +220,7 @@ def propose_measurements(
 
     If a node exits, `on_crash` receives that run, and the restart time stays unmeasured. Without it, this raises.
     """
-    if not _can_measure(choices.config):
+    if not _can_measure(choices):
         return
     from splitbrain.harness.run.execute import CrashInMeasurementError  # noqa: PLC0415 - only for real nodes
 
@@ -242,13 +241,13 @@ def propose_restart_of_plan(choices: Choices, plan: plans.Plan, log: Log) -> Non
 
     The bound of a stall follows from both.
     """
-    config, adapter = choices.config, system_of(choices.config).adapter
-    if adapter is None or not adapter.failover_s or not _can_measure(config):
+    config, adapter = choices.config, choices.system.adapter
+    if adapter is None or not adapter.failover_s or not _can_measure(choices):
         return
     given = (config.failover_s, config.restart_s, adapter.restart_s, adapter.stall_bound_s)
-    scope = _scope_in([plan])
+    scope = _scope_in(choices.system, [plan])
     if scope.restarted and all(time_s is None for time_s in given):
-        measured = _measure(replace(config, failover_s=adapter.failover_s), log, scope=scope)
+        measured = _measure(choices.system, replace(config, failover_s=adapter.failover_s), log, scope=scope)
         _complete(choices, MEASURED, restart_s=_rounded_up_ms(measured.timing.restart_ms) / 1000)
 
 
@@ -257,7 +256,7 @@ def _propose_measured(choices: Choices, log: Log, *, is_campaign: bool) -> None:
     if not _all_kinds(config) or None not in (config.failover_s, config.restart_s):
         _observe_healthy_cluster(choices, log, is_campaign=is_campaign)
         return
-    measured = _measure(config, log)
+    measured = _measure(choices.system, config, log)
     _limit_to_capacity(choices, measured, log)
     if measured.all_lead and "leaderless" not in choices.explicit:
         choices.propose(MEASURED, leaderless=True)
@@ -285,7 +284,7 @@ def _observe_healthy_cluster(choices: Choices, log: Log, *, is_campaign: bool) -
     # The runs will report any error. But on real time, a single run would wait out a failed start a second time.
     is_optional = is_campaign or config.cluster_kind.has_virtual_time
     with contextlib.suppress(ConfigError, *((SetupError, RefusedCall) if is_optional else ())):
-        measured = _measure(timed, log, is_optional=is_optional)
+        measured = _measure(choices.system, timed, log, is_optional=is_optional)
         _limit_to_capacity(choices, measured, log)
         if seeks_leader:
             choices.propose(MEASURED, leaderless=measured.all_lead)
@@ -311,9 +310,10 @@ def _seeks_capacity(config: Config, explicit: Collection[str]) -> bool:
     return has_load and not is_waived and config.time_limit_s >= FITTED_RUN_S_MIN
 
 
-def draws_restart(config: Config, seed: int) -> bool:
+def draws_restart(choices: Choices, seed: int) -> bool:
     """Whether a seed has a fault that may restart a node."""
-    return bool(_scope_in([plans.draw(replace(config, rate_hz=1.0), seed)]).restarted)
+    plan = plans.draw(replace(choices.config, rate_hz=1.0), seed)
+    return bool(_scope_in(choices.system, [plan]).restarted)
 
 
 def _limit_to_capacity(choices: Choices, measured: Measurement, log: Log) -> None:
@@ -346,16 +346,14 @@ def _limit_to_capacity(choices: Choices, measured: Measurement, log: Log) -> Non
             choices.limit(finding, rate_hz=rate_hz)
 
 
-def _can_measure(config: Config) -> bool:
+def _can_measure(choices: Choices) -> bool:
     """A measurement kills nodes, and saturates them."""
-    is_own_cluster = not config.cluster_kind.is_external
-    return is_own_cluster and system_of(config).adapter is not None
+    return not choices.config.cluster_kind.is_external and choices.system.adapter is not None
 
 
 def _measure(
-    config: Config, log: Log, *, is_optional: bool = False, scope: Scope | None = None
+    system: Driver, config: Config, log: Log, *, is_optional: bool = False, scope: Scope | None = None
 ) -> Measurement:
-    system = system_of(config)
     adapter = system.adapter
     assert adapter is not None, "see `_can_measure`"
     from splitbrain.harness.clusters.real.host import measurement_cache  # noqa: PLC0415 - loaded only for real nodes
@@ -372,7 +370,7 @@ def _measure(
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
-    scope = scope or _scope_of_faults(config)
+    scope = scope or _scope_of_faults(system, config)
     rate_hz = config.rate_hz if config.workload in PROMPT_WORKLOADS else 0.0
 
     def measure() -> Measurement:

@@ -21,8 +21,8 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from splitbrain.harness.definition import drivers
+from splitbrain.harness.definition.choices import IMPLIED, Choices, Fit
 from splitbrain.harness.definition.config import Config, Resolved
-from splitbrain.harness.definition.config.choices import IMPLIED, Choices, Fit
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.config.obstacles import Obstacle
 from splitbrain.harness.definition.config.requirements import (
@@ -138,9 +138,9 @@ class Prepared(msgspec.Struct, frozen=True):
             choices.adopt("drawn by --swarm", with_added_faults(swarmed(choices.config, seed, self.explicit)))
             return choices
         choices = configure_seed(self.sweep(), seed)
-        if self.fit.without_restarts and not draws_restart(choices.config, seed):
+        if self.fit.without_restarts and not draws_restart(choices, seed):
             shorter = configure_seed(self.sweep(), seed, self.fit.without_restarts)
-            choices = choices if draws_restart(shorter.config, seed) else shorter
+            choices = choices if draws_restart(shorter, seed) else shorter
         return self._limited(choices)
 
     def _shared_choices(self) -> Choices:
@@ -219,11 +219,9 @@ def prepare(
         variation == "search"
         and choices.config.scenario is None
         and not choices.config.cluster_kind.is_simulated
+        and (listed := choices.system.sweep_workloads)
     ):
-        from splitbrain.harness.definition.drivers.tuning import system_of  # noqa: PLC0415 - see the module
-
-        if listed := system_of(choices.config).sweep_workloads:
-            choices.propose("the first of the adapter's `sweep_workloads`", workload=listed[0])
+        choices.propose("the first of the adapter's `sweep_workloads`", workload=listed[0])
     # A draft is validated only to learn its nodes: its caller may yet add what it lacks, such as a fault's trigger.
     if purpose != "draft" or choices.config.cluster_kind.names_nodes:
         validated = validate_config(with_added_faults(choices.config))

@@ -20,8 +20,8 @@ from typing import Any, Self
 import msgspec
 
 from splitbrain.harness.definition import migrations
+from splitbrain.harness.definition.choices import Fit
 from splitbrain.harness.definition.config import Config, paths
-from splitbrain.harness.definition.config.choices import Fit
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.plan.model import profile_of

@@ -15,8 +15,8 @@ import pytest
 import splitbrain
 from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import run
+from splitbrain.harness.definition.choices import GIVEN
 from splitbrain.harness.definition.config import Config, Resolved, ScenarioConfig, flags
-from splitbrain.harness.definition.config.choices import GIVEN
 from splitbrain.harness.definition.config.table import SCENARIO_SETTINGS, SETTINGS
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import ConfigError

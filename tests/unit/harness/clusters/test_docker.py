@@ -29,6 +29,7 @@ from splitbrain.harness.clusters.real.host import balancer, bundle, measurement_
 from splitbrain.harness.definition import config, plan
 from splitbrain.harness.definition.drivers.raft.driver import RaftDriver
 from splitbrain.harness.definition.drivers.raft.service import RaftService
+from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
 
@@ -41,6 +42,10 @@ def _nothing_remembered(monkeypatch):
 @pytest.fixture(autouse=True)
 def _outside_any_container(monkeypatch):
     monkeypatch.setattr(leftovers, "this_container", lambda _engine: None)
+
+
+def _check(provider, plan):
+    provider.check(plan, system_of(plan.config))
 
 
 def planned(*faults, **options):
@@ -155,22 +160,22 @@ def able(monkeypatch):
 
 def test_faults_that_containers_cannot_do_are_refused(able, monkeypatch):
     monkeypatch.setattr(docker.fuse_disks, "why_unavailable", lambda _cluster: "")
-    docker.check(planned("partition", "latency", "kill", "pause", "clock", "disk"))
+    _check(docker, planned("partition", "latency", "kill", "pause", "clock", "disk"))
     monkeypatch.setattr(docker.fuse_disks, "why_unavailable", lambda _cluster: "no FUSE")
     with pytest.raises(
         ConfigError, match=r"fault 'disk' needs 'disk.*cannot do \(no C compiler when the image"
     ):
-        docker.check(planned("disk"))
+        _check(docker, planned("disk"))
 
 
 def test_missing_images_are_built_before_the_run_and_it_is_said(able, capsys):
-    docker.check(planned("kill"))
+    _check(docker, planned("kill"))
     assert able == [(images.node_image(), "base")]
     reason, begun, *_, done = capsys.readouterr().err.splitlines()
     assert reason == "cluster 'docker': no image; building it"
     assert begun == f"cluster 'docker': building {images.node_image()} on base"
     assert done.startswith(f"{begun}: done in")
-    docker.check(planned("kill", via="lb"))
+    _check(docker, planned("kill", via="lb"))
     assert able[1:] == [(images.node_image(), "base"), (images.LB_IMAGE, "base")]
 
 
@@ -273,10 +278,10 @@ def test_limits_that_the_engine_would_drop_are_refused(able, monkeypatch, option
     client = types.SimpleNamespace(close=lambda: None, info=lambda: said)
     monkeypatch.setattr(docker, "connect_engine", lambda: client)
     limited = planned("kill", **{option: 64})
-    docker.check(limited)
+    _check(docker, limited)
     said[ability] = False
     with pytest.raises(ConfigError, match=r"has no effect with this Docker engine.*control groups v2"):
-        docker.check(limited)
+        _check(docker, limited)
 
 
 def test_compose_rejects_pauses_on_an_engine_without_a_freezer(able, monkeypatch):
@@ -284,9 +289,9 @@ def test_compose_rejects_pauses_on_an_engine_without_a_freezer(able, monkeypatch
     monkeypatch.setattr(compose, "connect_engine", lambda: client)
     monkeypatch.setattr(compose, "_prepare_project", lambda _plan: None)
     deployed = {"cluster": "compose", "compose_file": "compose.yaml", "hosts": ["a", "b", "c"]}
-    compose.check(planned("kill", "partition", **deployed))
+    _check(compose, planned("kill", "partition", **deployed))
     with pytest.raises(ConfigError, match="cannot pause containers"):
-        compose.check(planned("pause", **deployed))
+        _check(compose, planned("pause", **deployed))
 
 
 def test_the_engine_is_that_of_the_current_context(monkeypatch, tmp_path):

@@ -12,7 +12,7 @@ from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.definition import config, plan
-from splitbrain.harness.definition.config.choices import Choices
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.drivers.adapter_driver import ExternalDriver
 from splitbrain.harness.definition.drivers.contract import PANICS
 from splitbrain.harness.definition.drivers.custom_faults import faults_of

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import asdict, replace
 
 import splitbrain
+from splitbrain.harness.definition.choices import GIVEN, IMPLIED, Choices
 from splitbrain.harness.definition.config import Config, changed_settings
-from splitbrain.harness.definition.config.choices import GIVEN, IMPLIED, Choices
 from splitbrain.harness.search.nightly import plain_text, reports, schedule
 from splitbrain.harness.search.nightly.findings import Night, SuiteCampaign
 from splitbrain.harness.search.nightly.settings import Suite

@@ -430,7 +430,7 @@ def test_seeds_and_their_nodes_draw_all_listed_values_and_no_other(sweep_of, val
 )
 def test_a_low_threshold_is_raised_only_to_listed_values_below_the_highest(sweep_of, values, by_step):
     config = sweep_of(LEADS, f"option_values = {{'limit': {values}}}").config
-    assert [low_thresholds(config, steps)["limit"] for steps in range(3)] == by_step
+    assert [low_thresholds(system_of(config), steps)["limit"] for steps in range(3)] == by_step
 
 
 PER_NODE = "per_node_options = ['limit']"

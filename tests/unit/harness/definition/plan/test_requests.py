@@ -10,8 +10,8 @@ import pytest
 
 from splitbrain.checkers import Op
 from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config, Resolved, obstacles
-from splitbrain.harness.definition.config.choices import Choices
 from splitbrain.harness.definition.drivers import declarations, serving
 from splitbrain.harness.definition.drivers.contract import UNSUPPORTED, Node, System
 from splitbrain.harness.definition.drivers.tuning import system_of

@@ -20,15 +20,21 @@ Rules
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any, Literal
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
 from splitbrain.harness.definition.config.model import Config, changed_settings
 
+if TYPE_CHECKING:
+    from splitbrain.harness.definition.drivers.base import Driver
+
 # The reasons for the settings with which `Choices` begins.
 GIVEN = "given"
 IMPLIED = "implied by the command or by another setting"
+#: The settings from which the system is resolved.
+_SYSTEM_SETTINGS = frozenset({"system", "system_options", "binaries", "image", "compose_file"})
 
 
 class Fit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -67,6 +73,13 @@ class Choices:
         self.reasons.update(dict.fromkeys(explicit, GIVEN))
         self.reasons.update(reasons)
         self.limits: dict[str, float] = {}
+
+    @cached_property
+    def system(self) -> Driver:
+        """The system with the options that are decided so far. It is resolved again only if they change."""
+        from splitbrain.harness.definition.drivers.tuning import system_of  # noqa: PLC0415 - slow to load
+
+        return system_of(self.config)
 
     @property
     def by_kind(self) -> str:
@@ -111,4 +124,6 @@ class Choices:
         for name, value in merged.items():
             if value != getattr(self.config, name):
                 self.reasons[name] = reason
+                if name in _SYSTEM_SETTINGS:
+                    vars(self).pop("system", None)
         self.config = msgspec.structs.replace(self.config, **merged)
