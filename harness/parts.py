@@ -20,9 +20,8 @@ from typing import Any
 PARTS = {
     "addons.asyncio": {
         "command sim": "command",
-        "async tests": "declaration",
-        "subject of a scenario": "subject",
-        "subject of a test on a cluster": "cluster_test",
+        "settings of async tests": "settings",
+        "setup of async tests": "setup",
         "depth whole": "whole_cluster",
         "pytest plugin": "plugin",
     },
@@ -31,7 +30,7 @@ PARTS = {
     "addons.maelstrom": {
         "command maelstrom": "command",
         "driver of maelstrom:": "driver",
-        "planning of maelstrom:": "planning",
+        "conventions of maelstrom:": "conventions",
         "provider of maelstrom:": "provider",
         "workloads of maelstrom:": "workloads",
     },
@@ -51,8 +50,13 @@ def load(role: str) -> Any:
     return importlib.import_module(MODULES[role])
 
 
+def prefix_of(name: str) -> str:
+    """Return the prefix of a system's or a workload's name, if a part claims it; else an empty string."""
+    prefix, colon, _ = name.partition(":")
+    return prefix + colon if f"driver of {prefix}{colon}" in MODULES else ""
+
+
 def of_name(name: str, role: str) -> Any:
     """Import the module that plays a role for names with this one's prefix; None if no part claims the prefix."""
-    prefix, colon, _ = name.partition(":")
-    role = f"{role} of {prefix}{colon}"
-    return load(role) if colon and role in MODULES else None
+    prefix = prefix_of(name)
+    return load(f"{role} of {prefix}") if prefix else None

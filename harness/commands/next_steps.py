@@ -89,11 +89,9 @@ class Origin:
         elif self.file is not None and read_toml(self.file).get("accept"):
             words += ["--accept", str(from_here(self.file))]
 
-        if "scenario" in kept and self.config.scenario is not None:
-            words += ["--scenario", self.config.scenario.test]
         spelled_out = []
         for name in kept:
-            if name not in ("scenario", "seed", "fault_plan") and SETTINGS[name].scope != "scenario":
+            if name not in ("seed", "fault_plan") and SETTINGS[name].scope != "scenario":
                 spelled_out.append(name)
         return [*words, *flags.words_of(self.config, spelled_out)]
 

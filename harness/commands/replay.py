@@ -251,8 +251,8 @@ def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Con
     elif not summary["code"]:  # that run has a verdict, so only more tries are missing
         summary["code"] = "too-few-tries"
 
-    # A different history is our own bug only if nothing changed. A scenario is the user's code, which may have.
-    is_unchanged = is_same_version and not plan.config.scenario and not args.system_options
+    # A different history is our own bug only if nothing changed. A test is the user's code, which may have.
+    is_unchanged = is_same_version and plan.config.subject_kind.has_workload and not args.system_options
     if identical is False and plan.config.repeatability == "exact" and is_unchanged:
         return _Report(replay, EXIT_INTERNAL, summary, rows, outcome)
     return _Report(replay, EXIT_CODES[replay.valid], summary, rows, outcome)

@@ -75,7 +75,8 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
             f"history {run_dir / files.HISTORY}: {error.strerror or error}; give the directory of a run"
         ) from None
     # Rewrite trace.json, the page's details of a failure. That may need to import code that the plan names.
-    if results and not is_history_modified and not (plan := plans.read(run_dir / files.PLAN)).config.scenario:
+    plan = plans.read(run_dir / files.PLAN) if results and not is_history_modified else None
+    if results and plan and plan.config.subject_kind.has_workload:
         try:
             with named_by(run_dir / files.PLAN, allow_code=args.allow_code):
                 trace.save_again(run_dir, plan, results)

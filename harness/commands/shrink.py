@@ -122,9 +122,11 @@ def main(args: argparse.Namespace) -> int:
             stack.enter_context(kept(execution.run_dir))
         else:
             new_dir = stack.enter_context(new_run(directory, reduction.plan))
-            run = subject_of(plan.config).execute if plan.config.is_scenario else execute
+            run = execute if plan.config.subject_kind.has_system else subject_of(plan.config).execute
             execution = run(reduction.plan, new_dir, QuietProgress())
-        if not plan.config.is_scenario:  # a scenario's run has already written its timeline and HTML report
+        if (
+            plan.config.subject_kind.has_system
+        ):  # any other subject has already written its timeline and HTML report
             store.save(execution.run_dir, files.STORY, reduction.story)
             present(execution)
         if args.verbose:
@@ -186,7 +188,7 @@ def _size(plan: Plan) -> str:
     """Describe the size of a plan in words. Its run may have more operations, since final reads are repeated."""
     faults = counted(len(plan.faults), "fault")
     operations = counted(len(plan.ops) + len(plan.final), "operation")
-    return faults if plan.config.is_scenario else f"{operations} and {faults}"
+    return f"{operations} and {faults}" if plan.config.subject_kind.has_system else faults
 
 
 def _run_of(plan: Plan) -> str:
@@ -235,7 +237,10 @@ def _search_in_words(original: Plan, reduction: Reduction, execution: Execution,
     if reduction.execution is not None and original.config.repeatability == "statistical":
         end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
     size, performed = _size(reduction.plan), execution.results.ops
-    if performed > len(reduction.plan.ops) + len(reduction.plan.final) and not original.config.scenario:
+    if (
+        performed > len(reduction.plan.ops) + len(reduction.plan.final)
+        and original.config.subject_kind.has_workload
+    ):
         size += f" ({counted(performed, 'operation')} with those after the load)"
     attempts = counted(search.attempts, "attempt")
     return f"from {_size(original)} to {size} in {attempts} ({search.seconds:.1f} s); {end}"

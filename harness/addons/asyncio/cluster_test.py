@@ -14,7 +14,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.harness.addons.asyncio.declaration import load_test
 from splitbrain.harness.addons.asyncio.scenario.checks import check_test
 from splitbrain.harness.addons.asyncio.scenario.context import eventually
 from splitbrain.harness.clusters.base import Cluster
@@ -183,8 +182,3 @@ class ClusterTestSubject(ClusterSubject):
         execution = execute(plan, run_dir, progress, live=conductor, deadline=deadline)
         self.error = conductor.error
         return execution
-
-
-def load(test: str) -> ClusterTestSubject:
-    """Import the decorated test `FILE.py:NAME` or `MODULE:NAME`."""
-    return ClusterTestSubject(load_test(test).function)

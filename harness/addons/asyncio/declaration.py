@@ -1,4 +1,4 @@
-"""What the core asks about an async test before it runs: its settings, whether they are valid, and its plan."""
+"""Imports a user's async test, with the settings of its decorator."""
 
 from __future__ import annotations
 
@@ -6,17 +6,13 @@ import functools
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from splitbrain.harness.addons.asyncio.scenario.faults import check_kinds
 from splitbrain.harness.addons.asyncio.sim.patches import install as patches
-from splitbrain.harness.definition.config import Config, own_code
+from splitbrain.harness.definition.config import own_code
 from splitbrain.harness.definition.config.resolve import Resolved, resolve
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.search.subjects.settings import validate_config
-
-if TYPE_CHECKING:
-    from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.search.subjects.settings import setup_of
 
 SCENARIO_SEEDS = 20  # the default number of seeds for a function without a decorator
 
@@ -61,14 +57,4 @@ def load_test(test: str) -> Declaration:
 def configure(test: str, settings: Mapping[str, Any]) -> Resolved:
     """Resolve the settings of a test's decorator, without importing the test."""
     config, explicit = resolve(None, {"scenario": test}, decorator_of=lambda _test: settings)
-    return Resolved(validate_config(config), explicit)
-
-
-def validate_scenario(config: Config) -> None:
-    check_kinds(config.faults)
-
-
-def plan_scenario(config: Config, seed: int) -> Plan:
-    from splitbrain.harness.addons.asyncio.scenario_store import plan_of  # noqa: PLC0415 - a pass needs no plan
-
-    return plan_of(config, seed)
+    return Resolved(setup_of(config).validate(), explicit)

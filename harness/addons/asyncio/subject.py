@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from splitbrain.harness.addons.asyncio.declaration import load_test
 from splitbrain.harness.addons.asyncio.scenario import Ran, Scenario
 from splitbrain.harness.addons.asyncio.scenario.divergence import NONDETERMINISTIC, difference
 from splitbrain.harness.addons.asyncio.scenario.faults import FaultPlan
@@ -24,7 +23,6 @@ from splitbrain.harness.addons.asyncio.scenario.runner import ScenarioRunner
 from splitbrain.harness.addons.asyncio.scenario_failure import ExplainedRun, explain
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.settings import require_variables
-from splitbrain.harness.definition.config.flags import command_of
 from splitbrain.harness.definition.config.requirements import fault_kinds
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
@@ -42,6 +40,7 @@ from splitbrain.harness.search.subjects.base import (
     result_of,
     with_digest,
 )
+from splitbrain.harness.search.subjects.settings import rerun_command
 from splitbrain.harness.search.subjects.stored_failures import note_stored
 from splitbrain.nemesis.node_exits import count_excused
 
@@ -95,7 +94,7 @@ class ScenarioSubject:
             effects=effects_of(fault_kinds(config), outcome.checks),
             exercise=exercise if excused_exits or exercise.disk_limits else None,
             properties=dict(outcome.reached),
-            command=command_of(config, outcome.seed) if needs_command else "",
+            command=rerun_command(config, outcome.seed) if needs_command else "",
         )
         if not (result.is_failure and task.keep):
             return result
@@ -190,8 +189,3 @@ class ScenarioSubject:
 def _planned_faults(plan: Plan | None) -> FaultPlan | None:
     """Return the faults that a plan lists, or None if they are to be drawn from the seed."""
     return plan.faults if plan is not None and (plan.nodes or plan.faults) else None
-
-
-def load(test: str) -> ScenarioSubject:
-    """Import the scenario `FILE.py:NAME` or `MODULE:NAME`."""
-    return ScenarioSubject(load_test(test).function)

@@ -24,3 +24,5 @@ Invariants
 
 The workloads are in `harness.addons.maelstrom.workloads`, and the clients in `harness.addons.maelstrom.driver`.
 """
+
+MAELSTROM = "maelstrom:"  # the prefix of a node's command line, or of a workload's name

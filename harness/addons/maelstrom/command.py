@@ -17,6 +17,7 @@ from typing import Any
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import clusters
+from splitbrain.harness.addons.maelstrom import MAELSTROM
 from splitbrain.harness.addons.maelstrom.cluster import LOGS
 from splitbrain.harness.addons.maelstrom.journal import Journal
 from splitbrain.harness.addons.maelstrom.network import DISTRIBUTIONS
@@ -28,7 +29,6 @@ from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import add_verbose_flag, print_summary, run_with_progress
 from splitbrain.harness.definition.config import Resolved, durations, flags
 from splitbrain.harness.definition.config.flags import command_of
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.rows import Row

@@ -10,12 +10,12 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.addons.maelstrom import MAELSTROM
 from splitbrain.harness.addons.maelstrom.workloads.base import Workload
 from splitbrain.harness.addons.maelstrom.workloads.messages import Body, MistakeError, RpcError, format_body
 from splitbrain.harness.definition import workloads
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.settings import concealed_system
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.drivers.base import ClientOptions, Driver, Outcome
 from splitbrain.harness.definition.drivers.transport import NotSent, Transport
 from splitbrain.harness.errors import ConfigError, CutShort

@@ -1,7 +1,6 @@
 """Convert between settings and command-line flags: build the parser, and the command that reruns a seed.
 
-A `row` is a `Setting`: one entry of the table in `harness.definition.config.table`. A *scenario* is a user's async test
-that starts its own nodes, and is run with `splitbrain sim run`.
+A `row` is a `Setting`: one entry of the table in `harness.definition.config.table`.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness.assume_flag import add_assume_flag
 from splitbrain.harness.definition.config import durations
 from splitbrain.harness.definition.config.credentials.settings import concealed
-from splitbrain.harness.definition.config.model import Config, ScenarioConfig, as_tuple, changed_settings
-from splitbrain.harness.definition.config.paths import from_here, map_paths
+from splitbrain.harness.definition.config.model import Config, as_tuple, changed_settings
+from splitbrain.harness.definition.config.paths import from_here, map_paths, values_of
 from splitbrain.harness.definition.config.requirements import (
     for_campaign,
     for_single_run,
@@ -41,7 +40,7 @@ FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "l
 def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
     """Add `--config` and the flags of a run, in groups.
 
-    The flags of `hidden` settings are left out of the help. They are still parsed, for earlier releases' commands,
+    The flags of `hidden` settings are left out of the help. They are still parsed, for stored commands,
     or so that the command can explain why it does not accept them.
     """
     parser.usage = "%(prog)s [OPTION ...]"
@@ -133,15 +132,15 @@ def command_of(
     >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
     'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
     """
-    config = _printable(config)
-    scenario = config.scenario
-    if scenario is not None and config.is_scenario:
-        words, values = ["sim", "run", scenario.test], _scenario_values(config, scenario)
-    else:
-        words, values = ["run"], _run_values(config, pinned)
-        if scenario is None and fault_plan is None and _has_default_requirements(config, values):
-            values |= {"require_effect": None, "require_failover": None}
-        values |= {"scenario": scenario and scenario.test, "fault_plan": fault_plan}
+    config = printable(config)
+    values = _run_values(config, pinned)
+    if fault_plan is None and config.subject_kind.has_workload and _has_default_requirements(config, values):
+        values |= {"require_effect": None, "require_failover": None}
+    return command_with(["run"], seed, values | {"fault_plan": fault_plan})
+
+
+def command_with(words: Iterable[str], seed: int, values: Mapping[str, Any]) -> str:
+    """Return the command line of these words, with a flag for the seed and for each value that is not None."""
     flags = (
         word for name, value in values.items() if value is not None for word in _words(SETTINGS[name], value)
     )
@@ -150,13 +149,12 @@ def command_of(
 
 def words_of(config: Config, names: Collection[str]) -> list[str]:
     """Return the flags that give these settings their values, without secrets."""
-    config = _printable(config)
-    return [
-        word for name, row in SETTINGS.items() if name in names for word in _words(row, getattr(config, name))
-    ]
+    values = values_of(printable(config))
+    rows = (row for name, row in SETTINGS.items() if name in names and name in values)
+    return [word for row in rows for word in _words(row, values[row.name])]
 
 
-def _printable(config: Config) -> Config:
+def printable(config: Config) -> Config:
     """Hide secrets, and make paths relative so that a command also works in another checkout."""
     return map_paths(concealed(config), lambda _row, path: from_here(path))
 
@@ -172,7 +170,8 @@ def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
         names.update(name for name in FITTED if name != "liveness_bound_s" or config.liveness)
     if "system" in names:  # a system may have its own default faults, so always spell out the faults
         names.add("faults")
-    return {name: getattr(config, name) for name in Config.__struct_fields__ if name in names}
+    values = values_of(config)
+    return {name: values[name] for name in Config.__struct_fields__ if name in names}
 
 
 def _has_default_requirements(config: Config, explicit: Collection[str]) -> bool:
@@ -180,25 +179,6 @@ def _has_default_requirements(config: Config, explicit: Collection[str]) -> bool
     undecided = replace(config, require_effect=None, require_failover=None)
     # Derive them as a single run does. `for_campaign` then converts the result to the form that `config` has.
     return for_campaign(with_failover_decided(for_single_run(undecided, explicit))) == config
-
-
-def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]:
-    """Return the settings that a `sim run` command must spell out; those that are None are omitted."""
-    names = ["time_limit_s", "arg", "fault_plan"]
-    if scenario.late:
-        names.append("late")
-    elif scenario.search is not None:
-        names += ["search", "search_time_s"]
-    has_faults = config.faults or scenario.fault_plan
-    return {
-        "faults": config.faults,
-        # Without faults, False needs no flag.
-        "require_effect": config.require_effect if has_faults else (config.require_effect or None),
-        "strict": config.strict or None,
-        "fields": config.fields,
-        "crash_model": config.crash_model if config.crash_model != SETTINGS["crash_model"].default else None,
-        **{name: getattr(scenario, name) for name in names},
-    }
 
 
 def _words(row: Setting, value: Any) -> Iterator[str]:

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
 
 import msgspec
 
+from splitbrain.harness import parts
+from splitbrain.harness.definition.config import subject_kinds
 from splitbrain.harness.definition.config.cluster_kinds import (
     VIRTUAL_WITH_DEPLOYMENT,
     VIRTUAL_WITH_IMAGE,
     ClusterKind,
     cluster_kind,
 )
-from splitbrain.harness.definition.config.own_code import MAELSTROM
+
+if TYPE_CHECKING:
+    from splitbrain.harness.definition.plan.model import Conventions
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 #: The default faults of an application: a system whose nodes have different roles; see docs/applications.md.
@@ -231,7 +235,25 @@ class Config(
     @property
     def is_scenario(self) -> bool:
         """Whether the run tests an asyncio program that starts its own nodes; false if a scenario drives a cluster."""
-        return self.scenario is not None and not self.scenario.on_cluster
+        return self.subject_kind is subject_kinds.SCENARIO
+
+    @property
+    def subject_kind(self) -> subject_kinds.SubjectKind:
+        """The traits of the thing under test."""
+        if self.scenario is None:
+            return subject_kinds.WORKLOAD
+        return subject_kinds.CLUSTER_TEST if self.scenario.on_cluster else subject_kinds.SCENARIO
+
+    @property
+    def loads_real_servers(self) -> bool:
+        """Whether a workload runs on real servers, unlike in a simulation or in a user's test."""
+        return self.subject_kind.has_workload and not self.cluster_kind.is_simulated
+
+    @property
+    def conventions(self) -> Conventions | None:
+        """The rules that an optional part has for its own kind of system; None for any other system."""
+        conventions: Conventions | None = parts.of_name(self.system, "conventions")
+        return conventions
 
     @property
     def cluster_kind(self) -> ClusterKind:
@@ -259,8 +281,8 @@ class Config(
         `exact`: it always does. `checked`: it nearly always does, and a failed run is repeated to confirm that.
         `statistical`: the run uses real time, so only the probability of a failure is the same.
         """
-        if self.system.startswith(MAELSTROM):
-            return "statistical" if self.workload_options.get("clock") == "real" else "checked"
+        if conventions := self.conventions:
+            return conventions.repeatability(self)
         kind = self.cluster_kind
         return "exact" if kind.is_deterministic else "checked" if kind.is_traced else "statistical"
 

@@ -13,7 +13,7 @@ parent folder or the current directory. So a replay tests the current checkout, 
 Directory names such as `bin` are common, so a directory is made relative, and searched for, only within the project.
 
 A `row` is a `Setting` from `harness.definition.config.table`. Its `path` is "file", "directory", "output", or "spec"
-for an import spec such as `FILE.py:CLASS` or the command line of a Maelstrom node. Its `owner` is "machine" if the
+for an import spec such as `FILE.py:CLASS` or the command line of a node. Its `owner` is "machine" if the
 setting describes this machine rather than the test, as an SSH key does. A *saved failure* is a run that is kept in the
 project as a regression test. A *plan* is the file from which a run is replayed, and the *store* is the folder that
 holds the runs. Searches go through `parents[:-1]`: all parents of a folder except the file system's root.
@@ -22,7 +22,6 @@ holds the runs. Searches go through `parents[:-1]`: all parents of a folder exce
 from __future__ import annotations
 
 import os
-import shlex
 import stat
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -31,9 +30,10 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.definition.config.model import Config
-from splitbrain.harness.definition.config.own_code import MAELSTROM, absolute, short
+from splitbrain.harness.definition.config.own_code import absolute, map_command, short
 from splitbrain.harness.definition.config.table import SETTINGS, Setting
 
 DEFAULT_STORE = Config().store
@@ -66,14 +66,14 @@ def anchored(values: Mapping[str, Any], folders: Sequence[Path], cluster: Any) -
 
 
 def _anchored_spec(spec: str, folders: Sequence[Path]) -> str:
-    """Resolve the files in an import spec or a Maelstrom command line against the first folder that has them."""
+    """Resolve the files in an import spec or a node's command line against the first folder that has them."""
 
     def find(name: str) -> str:
         # If no folder has the file, fall back to the current directory, which leaves the name unchanged.
         folder = next((base for base in folders if os.path.isfile(base / name)), Path())  # noqa: PTH113 - a long word must not raise
         return name if folder.resolve() == Path.cwd() else str((folder / name).absolute())
 
-    if spec.startswith(MAELSTROM):
+    if parts.prefix_of(spec):
         return _map_words(spec, find)
     module, _, member = spec.partition(":")
     if module.isidentifier() and member.isidentifier() and (file := Path(find(f"{module}.py"))).is_absolute():
@@ -197,8 +197,8 @@ def project_of(spec: str) -> Path | None:
 
 def _tails(path: Path) -> list[Path]:
     """Return the suffixes of a path, longest first."""
-    parts = [part for part in path.parts if part not in ("..", path.anchor)]
-    return [Path(*parts[start:]) for start in range(len(parts))]
+    names = [part for part in path.parts if part not in ("..", path.anchor)]
+    return [Path(*names[start:]) for start in range(len(names))]
 
 
 def _first_existing(row: Setting, candidates: Iterable[Path]) -> Path | None:
@@ -211,7 +211,7 @@ def with_files_of(config: Config, source: Config) -> Config:
 
     If `source` names a different workload, the workload is not replaced, because the plan's operations came from it.
     """
-    values = {name: value for name, value in _values_of(source).items() if SETTINGS[name].path}
+    values = {name: value for name, value in values_of(source).items() if SETTINGS[name].path}
     if short(source.workload) != short(config.workload):  # compare the names without their directories
         del values["workload"]
     return _with_values(config, values)
@@ -227,7 +227,7 @@ def map_paths(config: Config, change: Callable[[Setting, Path], Path]) -> Config
 
 
 def _map_texts(config: Config, change: Callable[[Setting, str], str]) -> Config:
-    return _with_values(config, _map_values(_values_of(config), config.cluster, change))
+    return _with_values(config, _map_values(values_of(config), config.cluster, change))
 
 
 def _map_values(
@@ -251,7 +251,7 @@ def _map_values(
     }
 
 
-def _values_of(config: Config) -> dict[str, Any]:
+def values_of(config: Config) -> dict[str, Any]:
     """Return the settings by the names of their rows, including the paths inside `Config.scenario`."""
     values = asdict(config)
     if scenario := values.pop("scenario"):
@@ -260,15 +260,15 @@ def _values_of(config: Config) -> dict[str, Any]:
 
 
 def _with_values(config: Config, values: Mapping[str, Any]) -> Config:
-    """Return the configuration with these settings replaced; the inverse of `_values_of`."""
-    merged = {**_values_of(config), **values}
+    """Return the configuration with these settings replaced; the inverse of `values_of`."""
+    merged = {**values_of(config), **values}
     test, fault_plan = merged.pop("scenario", None), merged.pop("fault_plan", None)
     scenario = config.scenario and replace(config.scenario, test=test, fault_plan=fault_plan)
     return replace(config, scenario=scenario, **merged)
 
 
 def map_name(name: str, change: Callable[[Path], Path]) -> str:
-    """Change the path in `FILE.py:NAME`, or the paths in the command line of a Maelstrom node.
+    """Change the path in `FILE.py:NAME`, or the paths in the command line of a node.
 
     >>> [map_name(name, lambda path: Path(path.name)) for name in ("/a/db.py:Db", "maelstrom:/a/node -v", "raft")]
     ['db.py:Db', 'maelstrom:./node -v', 'raft']
@@ -279,7 +279,7 @@ def map_name(name: str, change: Callable[[Path], Path]) -> str:
             return word
         return str(path) if "/" in str(path) else f"./{path}"
 
-    if name.startswith(MAELSTROM):
+    if parts.prefix_of(name):
         return _map_words(name, change_word)
     file, colon, member = name.partition(".py:")
     return f"{change(Path(f'{file}.py'))}:{member}" if colon else name
@@ -287,8 +287,6 @@ def map_name(name: str, change: Callable[[Path], Path]) -> str:
 
 def _map_words(name: str, change: Callable[[str], str]) -> str:
     try:
-        words = shlex.split(name.removeprefix(MAELSTROM))
+        return map_command(name, lambda words: list(map(change, words)))
     except ValueError:  # reported when the system is loaded
         return name
-    changed = list(map(change, words))
-    return name if changed == words else MAELSTROM + shlex.join(changed)

@@ -92,7 +92,7 @@ def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
 def _has_fitted_defaults(config: Config, explicit: Collection[str]) -> bool:
     """Whether real servers get those of the default faults that apply to them, which a seed may replace."""
     is_default = "faults" not in explicit and set(config.faults) <= set(APPLICATION_FAULTS)
-    return is_default and not (config.cluster_kind.is_simulated or config.require_effect or config.scenario)
+    return is_default and config.loads_real_servers and not config.require_effect
 
 
 def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
@@ -115,7 +115,11 @@ def with_failover_decided(config: Config) -> Config:
 
     Call this before `for_campaign`, which turns an undecided `require_effect` into False, disabling the rule.
     """
-    if config.require_effect is None and not config.is_scenario and Requirements.of_run(config).failover:
+    if (
+        config.require_effect is None
+        and config.subject_kind.has_system
+        and Requirements.of_run(config).failover
+    ):
         return msgspec.structs.replace(config, require_failover=True)
     return config
 
@@ -144,5 +148,5 @@ def _names_faults(config: Config, explicit: Collection[str]) -> bool:
     return (
         config.faults not in (DEFAULT_FAULTS, APPLICATION_FAULTS)
         or "faults" in explicit
-        or config.scenario is not None
+        or not config.subject_kind.has_workload
     )

@@ -1,7 +1,6 @@
 """Merge the layers of settings. From highest to lowest priority: flags, a TOML file, a test's decorator, defaults.
 
-The setting `scenario` names a user's async test. If the settings also name a system, it is a *test on a cluster*, which
-drives that system's nodes. Otherwise it is a *scenario* proper, which starts its own nodes in the simulator.
+The setting `scenario` names a user's async test, whose optional part completes the settings.
 
 >>> config, explicit = resolve(None, {"nodes": 5}, defaults={"rate_hz": 50})
 >>> config.rate_hz, explicit
@@ -12,21 +11,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from msgspec.structs import asdict, replace
 
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import listed
-from splitbrain.harness.definition.config import addresses, availability, dates
+from splitbrain.harness import parts
+from splitbrain.harness.definition.config import addresses, dates
 from splitbrain.harness.definition.config.credentials.masking import mask_value
-from splitbrain.harness.definition.config.model import Config, ScenarioConfig, explicit_settings
-from splitbrain.harness.definition.config.own_code import MAELSTROM, absolute, short
+from splitbrain.harness.definition.config.model import Config, explicit_settings
+from splitbrain.harness.definition.config.own_code import absolute, short
 from splitbrain.harness.definition.config.paths import anchored, with_absolute_paths
 from splitbrain.harness.definition.config.spellings import canonical, name_of
-from splitbrain.harness.definition.config.table import (
-    SCENARIO_SETTINGS,
-)
 from splitbrain.harness.definition.config.toml_files import line_of, read_toml
 from splitbrain.harness.definition.config.validation import (
     convert,
@@ -37,12 +34,6 @@ from splitbrain.harness.definition.config.validation import (
 from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.plan.composition import split_lists
 
-SCENARIO_WORKLOAD = "scenario"
-CLUSTER_TEST_S = 20.0  # the default time limit of a test on a cluster
-FAULTS_OF_A_KIND = 5  # the approximate number of faults of each kind in such a test
-#: Other runs derive these settings from the system's failover time. A test on a cluster decides its own length, and its
-#: faults must come before it ends, so there they count as explicit.
-FIXED_BY_TEST = ("faults", "time_limit_s", "fault_interval_s")
 ACCEPT_KEYS = ("accept", "failures")  # a sweep reads these too
 NIGHTLY_KEYS = ("suites", "budget", "runs", "artifacts", "artifacts_size", *ACCEPT_KEYS)
 SUITE_KEYS = ("share", "renamed_from")  # of a suite, beside the settings of its runs
@@ -75,7 +66,7 @@ def resolve(
     Raises:
         ConfigError: the file is unreadable, or a setting is unknown, out of range or does not apply.
     """
-    given = canonical(_without_none(options))
+    given = canonical(without_none(options))
     in_file = _settings_in(file) if file is not None else {}
     # `anchored` resolves each relative path against these folders, in order: the file's, then the current one.
     folders = (file.parent if file is not None else beside or Path(), Path())
@@ -87,8 +78,8 @@ def resolve(
             anchored(given, folders if file is None else folders[::-1], cluster),
         )
         if "scenario" in values:
-            return _resolve_test(values, decorator_of)
-        return Resolved(_build(overlay(defaults or {}, values)), tuple(sorted(values)))
+            return cast("Resolved", parts.load("settings of async tests").resolve_test(values, decorator_of))
+        return Resolved(build(overlay(defaults or {}, values)), tuple(sorted(values)))
     except ConfigError as error:
         # Name the file and line only if the invalid value came from the file.
         if file is None or error.setting not in set(map(name_of, in_file)) or error.setting in given:
@@ -198,11 +189,12 @@ def _checker_name(checker: object) -> str:
     return absolute(name.rpartition(":")[0] if has_options else name, None)
 
 
-def _without_none(values: Mapping[str, Any]) -> dict[str, Any]:
+def without_none(values: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in values.items() if value is not None}
 
 
-def _build(values: Mapping[str, Any]) -> Config:
+def build(values: Mapping[str, Any]) -> Config:
+    """Convert merged settings to a valid configuration."""
     return _with_hosts_permitted(validate(located(_with_node_count(convert(values, Config)))))
 
 
@@ -214,46 +206,6 @@ def _with_hosts_permitted(config: Config) -> Config:
 
 def _with_node_count(config: Config) -> Config:
     return replace(config, nodes=len(config.hosts)) if config.hosts else config
-
-
-def _resolve_test(values: dict[str, Any], decorator_of: Callable[[str], Mapping[str, Any]]) -> Resolved:
-    """Resolve the settings of an async test: on a cluster if they name a system, else as a scenario."""
-    name = values.pop("scenario")
-    if not isinstance(name, str):
-        raise ConfigError(f"scenario is {name!r}; give FILE.py:NAME or MODULE:NAME", setting="scenario")
-    test = absolute(name)
-    # Put the settings of the test's decorator beneath the given ones. Its paths are relative to the test's file.
-    folders = (Path(test.rpartition(":")[0]).parent, Path())
-    try:
-        declared = canonical(_without_none(decorator_of(test)))
-        values = overlay(anchored(declared, folders, (declared | values).get("cluster")), values)
-    except ConfigError as error:  # in the message, name the test as the user wrote it
-        raise ConfigError(str(error).replace(test, name, 1), setting="scenario") from error
-    if "system" in values:
-        config = _build(_cluster_test_defaults(values) | values)
-        config = replace(config, scenario=ScenarioConfig(test, on_cluster=True))
-        return Resolved(config, tuple(sorted({"scenario", *values, *FIXED_BY_TEST})))
-    # A scenario. Some of its settings belong in `ScenarioConfig`, and the test takes the place of the system.
-    if unknown := next((name for name in values if name not in SCENARIO_SETTINGS), None):
-        raise ConfigError(
-            f"{unknown} does not apply to a scenario, which starts its own nodes; remove it", setting=unknown
-        )
-    explicit = tuple(sorted({"scenario", *values}))
-    scenario_values = {name: values.pop(name) for name in ScenarioConfig.__struct_fields__ if name in values}
-    scenario = convert({"test": test, **scenario_values}, ScenarioConfig)
-    fixed = {"system": test, "workload": SCENARIO_WORKLOAD, "scenario": scenario}
-    return Resolved(_build({"faults": (), **values, **fixed}), explicit)
-
-
-def _cluster_test_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
-    limit_s = convert({"time_limit_s": values.get("time_limit_s", CLUSTER_TEST_S)}, Config).time_limit_s
-    return {
-        "cluster": "sim" if str(values["system"]).startswith(MAELSTROM) else availability.default_cluster(),
-        "nodes": 3,
-        "faults": (),
-        "time_limit_s": limit_s,
-        "fault_interval_s": limit_s / FAULTS_OF_A_KIND,
-    }
 
 
 def located(config: Config, beside: Path | None = None) -> Config:

@@ -18,7 +18,6 @@ import msgspec
 from splitbrain.harness.definition.config.credentials.masking import mask_value
 from splitbrain.harness.definition.config.durations import in_unit_of
 from splitbrain.harness.definition.config.model import Config, ScenarioConfig, as_tuple
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.definition.config.paths import is_image_archive
 from splitbrain.harness.definition.config.table import (
     FILE_NAME_BYTES_MAX,
@@ -164,11 +163,9 @@ def mistakes(config: Config) -> Iterator[ConfigError]:
 def _values_to_check(config: Config) -> Iterator[tuple[Setting, Any]]:
     """Yield each value to which a row's rules apply."""
     values = msgspec.structs.asdict(config)
-    if config.system.startswith(MAELSTROM):
-        del values["hosts"]  # for Maelstrom these are only node names, which any cluster accepts
-        # Allow a rate of 0, since Maelstrom's tutorial observes an election without any load.
-        if config.rate_hz == 0 and not config.liveness:
-            del values["rate_hz"]
+    if conventions := config.conventions:
+        for name in conventions.unlimited_settings(config):
+            del values[name]
     yield from ((SETTINGS[name], value) for name, value in values.items())
     # A scenario keeps some settings in `config.scenario`, where they have their own limits. None has no such fields.
     for name, row in SCENARIO_SETTINGS.items():

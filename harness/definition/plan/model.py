@@ -8,7 +8,7 @@ changes only what was edited.
 A plan is stored as JSON with one operation or fault per line, so that it is easy to read and edit.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as a web service and its
-database. A *scenario* is a user's async test that starts its own nodes, and has no planned operations.
+database.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from typing import Any, Protocol
 import msgspec
 
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
-from splitbrain.harness import parts
 from splitbrain.harness.definition import drivers, migrations, workloads
 from splitbrain.harness.definition.config import Config, located, paths, validate
 from splitbrain.harness.definition.config.credentials.settings import concealed
+from splitbrain.harness.definition.config.model import Repeatability
 from splitbrain.harness.definition.config.system_profiles import (
     DATABASE,
     FIXED_PRIMARY,
@@ -145,9 +145,14 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
 
 
 class Conventions(Protocol):
-    """The module by which an optional part plans the runs of its own kind of system."""
+    """The module by which an optional part sets the rules for its own kind of system."""
 
     PROFILE: SystemProfile
+
+    def repeatability(self, config: Config) -> Repeatability: ...
+
+    def unlimited_settings(self, config: Config) -> tuple[str, ...]:
+        """Return the settings to which the limits of their rows do not apply."""
 
     def node_names(self, config: Config) -> tuple[str, ...]: ...
 
@@ -157,11 +162,6 @@ class Conventions(Protocol):
         self, config: Config, nodes: tuple[str, ...], streams: Streams
     ) -> tuple[FaultEvent, ...] | None:
         """Return None to have them drawn as usual."""
-
-
-def _conventions_of(config: Config) -> Conventions | None:
-    conventions: Conventions | None = parts.of_name(config.system, "planning")
-    return conventions
 
 
 def draw(config: Config, seed: int | None = None) -> Plan:
@@ -184,7 +184,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     nodes = node_names(config)
     _require_nodes_of_options(config, nodes)
     profile = profile_of(config)
-    if conventions := _conventions_of(config):
+    if conventions := config.conventions:
         nodes = conventions.node_names(config)
         network = conventions.network(config)
     elif config.depth == "whole":
@@ -357,7 +357,7 @@ def has_several_roles(config: Config, nodes: Sequence[str] = ()) -> bool:
 
 def profile_of(config: Config, nodes: Sequence[str] = ()) -> SystemProfile:
     """Return the profile by which a system is tested, with the reason."""
-    if conventions := _conventions_of(config):
+    if conventions := config.conventions:
         return conventions.PROFILE
     service = _service_of(config)
     if service is not None and (service.declares_profile or has_several_roles(config, nodes)):
@@ -379,7 +379,7 @@ def profile_in(plan: Plan) -> SystemProfile:
 
 def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
     """Return the kinds of fault that a configuration can name, with only the variants that its system supports."""
-    if config.is_scenario:
+    if not config.subject_kind.has_system:
         return KINDS
     system = drivers.by_name(config.system)
     adapter_faults = system.service.faults if system.service is not None else {}
@@ -524,10 +524,10 @@ def read_adapted(path: Path, adapt: Callable[[Plan], Plan], *, allow_code: bool)
     with named_by(path, allow_code=allow_code), contextlib.suppress(CodeNotAllowedError):
         check_operations(plan, f"plan {path}")
         _check_fault_kinds(plan, path)
-    if plan.config.is_scenario:
-        _check_faults(plan, path)
-    else:
+    if plan.config.subject_kind.has_system:
         _check_cluster_plan(plan, path)
+    else:
+        _check_faults(plan, path)
     return plan
 
 
@@ -537,7 +537,7 @@ def _operations_of(plan: Plan) -> tuple[PlannedOp, ...]:
 
 def check_operations(plan: Plan, where: str) -> None:
     """Raise `ConfigError` for an operation that the workload lacks. This imports a user-defined system or workload."""
-    if plan.config.is_scenario:
+    if not plan.config.subject_kind.has_system:
         return
     # The system's contract for the workload has an entry for each operation name (`f`) that it can perform.
     contract = drivers.by_name(plan.config.system).contracts.get(
@@ -560,7 +560,7 @@ def _check_fault_kinds(plan: Plan, path: Path) -> None:
 
 
 def _check_cluster_plan(plan: Plan, path: Path) -> None:
-    """Validate the workers, nodes, links, faults and times of a plan that is not a scenario."""
+    """Validate the workers, nodes, links, faults and times of a plan for a cluster."""
     for op in _operations_of(plan):
         if not 0 <= op.worker < plan.config.concurrency:
             raise ConfigError(

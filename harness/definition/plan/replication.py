@@ -91,7 +91,7 @@ class ReplicationFocus:
 
 def is_replicated(system: Driver, config: Config) -> bool:
     """Whether a workload runs on several real servers that hold the same data."""
-    if config.cluster_kind.is_simulated or config.scenario is not None or config.nodes < 2:
+    if not config.loads_real_servers or config.nodes < 2:
         return False
     service = system.service
     return service is not None and (service.has_leader or profile_of(config).name != APPLICATION.name)

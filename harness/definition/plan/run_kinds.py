@@ -166,8 +166,7 @@ def _add_faults(choices: Choices) -> None:
 
 def _has_one_kind(config: Config) -> bool:
     return (
-        config.scenario is not None
-        or config.cluster_kind.is_simulated
+        not config.loads_real_servers
         or config.cluster_kind.is_external
         or not profile_of(config).fits_recovery_times
     )
@@ -176,7 +175,7 @@ def _has_one_kind(config: Config) -> bool:
 def kinds_of_seeds(sweep: Sweep) -> list[RunKind]:
     """Return the kinds other than basic checks."""
     if _has_one_kind(sweep.config):
-        name = "all profiles" if sweep.config.scenario is None else "the test"
+        name = "all profiles" if sweep.config.subject_kind.has_workload else "the test"
         cycle = math.lcm(PERIOD, len(ROUND))
         return [RunKind(name, Group.FULL, cycle=cycle, offsets=range(cycle))]
     dealer, offsets = _Dealer(sweep), defaultdict(list)

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.checkers.verdict.figures import Figure
-from splitbrain.harness.definition.config.own_code import MAELSTROM, short
+from splitbrain.harness import parts
+from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.config.paths import map_name
 from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.errors import ConfigError
@@ -259,7 +260,7 @@ def _title(plan: _Plan) -> str:
         return f"scenario {short(config.system)}, seed {plan.seed}"
     bug = f" with the seeded bug {config.bug}" if config.bug else ""
     system, workload = (
-        short(name) if name.startswith(MAELSTROM) else map_name(name, lambda path: Path(path.name))
+        short(name) if parts.prefix_of(name) else map_name(name, lambda path: Path(path.name))
         for name in (config.system, config.workload)
     )
     return f"{system}{bug} on {config.cluster}, workload {workload}, seed {plan.seed}"

@@ -195,7 +195,7 @@ class _NightRunner:
         crashes: list[tuple[SuiteCampaign, Execution]] = []
         for campaign in self._night.campaigns:
             suite = campaign.suite
-            if suite.config.cluster_kind.is_simulated and suite.config.scenario is None:
+            if suite.config.cluster_kind.is_simulated and suite.config.subject_kind.has_workload:
                 continue
             measurements: list[Execution] = []
             try:

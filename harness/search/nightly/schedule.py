@@ -168,12 +168,12 @@ def task_of(suite: Suite, *, is_long: bool) -> Task:
     config, explicit, reasons = suite.config, suite.explicit, dict(suite.fit.reasons)
     if config.cluster_kind.is_simulated:
         reasons["time_limit_s"] = "the time limit of the suite"
-    if config.scenario is None and suite.is_simulated:
+    if config.subject_kind.has_workload and suite.is_simulated:
         # Leave the time limit to the seed, unless this is a long run.
         explicit = tuple(name for name in explicit if name != "time_limit_s")
         if is_long:
             explicit += ("time_limit_s",)
-    elif config.scenario is None and not is_long and timing_of(config) is None:
+    elif config.subject_kind.has_workload and not is_long and timing_of(config) is None:
         config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
         reasons["time_limit_s"] = "most runs of a night are short"
     return Task(

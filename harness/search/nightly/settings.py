@@ -406,7 +406,7 @@ def prepare_clusters(suites: Sequence[Suite]) -> None:
                 raise ConfigError(f"suite {suite.name!r}: {error}") from None
 
 
-def _validate(suite: Suite, check: Callable[[Plan], None]) -> None:
+def _validate(suite: Suite, check: Callable[[Plan], object]) -> None:
     """Check a sample plan. If the machine lacks something, the suite's runs report that, and other suites can run."""
     with contextlib.suppress(SetupError):
         resolved = Resolved(suite.config, suite.explicit)

@@ -59,11 +59,10 @@ def digests(settings: Settings, suite: Suite, plan: Plan) -> Digests:
         plan_code = PlanCode.read(plan)
     except SplitbrainError:  # then no trial can run either
         plan_code = None
-    tests_raft_store = suite.config.system == "raft" and not suite.config.is_scenario
 
     def digest(release: Release | None) -> str:
         parts: list[object] = [*given_settings]
-        if tests_raft_store:
+        if suite.config.system == "raft":
             parts.append(_raft_store_digest(release))
         if plan_code is not None:
             parts.append(plan_code.digest(release))

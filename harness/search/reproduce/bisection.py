@@ -85,7 +85,7 @@ class Bisection:
     def _shortened(self, plan: Plan) -> Plan:
         """Remove what is planned after the symptom, unless that changes the run."""
         end_ms = self.failure.time_ns // 1_000_000 + SLACK_MS
-        if plan.config.scenario is not None or end_ms >= edits.limit_ms(plan):
+        if not plan.config.subject_kind.has_workload or end_ms >= edits.limit_ms(plan):
             return plan
         shorter = replace(edits.until(edits.without_liveness_check(plan), end_ms), final=())
         rerun = self._subject.rerun(shorter)

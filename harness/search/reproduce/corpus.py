@@ -358,9 +358,7 @@ class Saved(NamedTuple):
         A violation after 109 s may have had its cause 3 s before. Its shrunk plan then lasts only a few seconds.
         """
         config = self.plan.config
-        if config.cluster_kind.is_simulated or config.scenario is not None:
-            return 0.0
-        return config.time_limit_s
+        return config.time_limit_s if config.loads_real_servers else 0.0
 
     @property
     def repeatable_plan(self) -> Plan:

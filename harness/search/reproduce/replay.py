@@ -377,9 +377,9 @@ def _with_options(plan: Plan, options: Mapping[str, Any] | None, image: str | No
         plan = replace(plan, config=replace(plan.config, image=config.image))
     if not options:
         return plan
-    if plan.config.is_scenario:
+    if not plan.config.subject_kind.has_system:
         raise ConfigError(
-            "a scenario starts its own nodes, and has no system options; remove --system-option"
+            f"a {plan.config.subject_kind.name} starts its own nodes, and has no system options; remove --system-option"
         )
     return replace(
         plan, config=replace(plan.config, system_options={**plan.config.system_options, **options})

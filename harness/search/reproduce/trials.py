@@ -167,7 +167,9 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
             kinds.append(Kind(EXACT, "exact", other.config, task, 3, other))
             kinds.append(Kind("new exact plans", "exact", new.config, partial(_with_seed, new)))
         elif form.name is FormName.BEST:
-            load = original.config if is_virtual_application and plan.config.scenario is None else None
+            load = (
+                original.config if is_virtual_application and plan.config.subject_kind.has_workload else None
+            )
             task = partial(varied, _with_final_read(plan, saved), load=load, unfired=unfired)
             kinds.append(
                 Kind(BEST if unfired is None else BEST + REAIMED, "saved", plan.config, task, 2, plan)
@@ -350,7 +352,11 @@ def destinations(config: Config) -> list[str]:
     """
     needed_setting = "compose_file" if config.compose_file else "image" if config.image is not None else None
     own_kind = config.cluster_kind
-    if config.is_scenario or own_kind.is_external or (own_kind.names_nodes and needed_setting is None):
+    if (
+        not config.subject_kind.has_system
+        or own_kind.is_external
+        or (own_kind.names_nodes and needed_setting is None)
+    ):
         return []
     return [
         name

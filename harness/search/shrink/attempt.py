@@ -93,8 +93,9 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
         ConfigError: the plan cannot run in the simulator, or a user-defined checker does not work.
         SetupError: there is no violation, but the run was not performed as planned.
     """
-    if plan.config.is_scenario or not plan.config.cluster_kind.is_simulated:
-        subject = "a scenario" if plan.config.is_scenario else f"cluster {plan.config.cluster!r}"
+    kind = plan.config.subject_kind
+    if not (kind.has_system and plan.config.cluster_kind.is_simulated):
+        subject = f"cluster {plan.config.cluster!r}" if kind.has_system else f"a {kind.name}"
         raise ConfigError(
             f"attempt runs workloads in the simulator, and this plan is for {subject}; use splitbrain.run"
         )

@@ -6,7 +6,8 @@
     shrinking      shrinks a cluster's failure, and builds its timeline
     environment    the versions on which a repeatable run depends
     stored_failures  reports a failure whose worker is stopped before its task ends
-    settings       resolves settings: flags override the file, then the test's decorator, then the defaults
+    settings       resolves settings: flags override the file, then the test's decorator, then the defaults;
+                   and `Setup`, through which an optional part adds a kind of subject
 
 A `Config` describes any of them, and a `Plan` any of their runs. So run directories, sweeps, nightly suites and the
 regression corpus are the same for all.
@@ -19,21 +20,15 @@ import time
 import msgspec
 
 from splitbrain.checkers.validity import Validity
-from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import DisagreementError
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Subject, Task, error_result
+from splitbrain.harness.search.subjects.settings import setup_of
 
 
 def subject_of(config: Config) -> Subject:
-    """Return the subject that a configuration describes. Each kind is imported on demand, for a quick start."""
-    if config.scenario is None:
-        from splitbrain.harness.search.subjects.cluster import ClusterSubject  # noqa: PLC0415
-
-        return ClusterSubject()
-    role = "subject of a test on a cluster" if config.scenario.on_cluster else "subject of a scenario"
-    subject: Subject = parts.load(role).load(config.scenario.test)
-    return subject
+    """Return the subject that a configuration describes."""
+    return setup_of(config).subject()
 
 
 def run_task(task: Task) -> Result:

@@ -94,7 +94,7 @@ class ClusterSubject:
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         plan = task.draw()
-        is_in_memory = plan.config.repeatability == "exact" and plan.config.scenario is None
+        is_in_memory = plan.config.repeatability == "exact" and plan.config.subject_kind.has_workload
         return _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, task)
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
@@ -125,7 +125,7 @@ class ClusterSubject:
 
     def rerun(self, plan: Plan) -> Rerun:
         """Run a plan, and store nothing."""
-        if plan.config.repeatability == "exact" and plan.config.scenario is None:
+        if plan.config.repeatability == "exact" and plan.config.subject_kind.has_workload:
             run = run_in_memory(plan)
             if run.record.interrupted:
                 raise KeyboardInterrupt
@@ -155,7 +155,7 @@ class ClusterSubject:
                 purpose = "to check that it replays exactly" if is_same else f"with the crash model {model}"
                 progress.prefix = f"the run has failed; running it again, {purpose}: "
             # The stored plan may list operations that the test chose, so only its model is taken.
-            if plan.config.scenario is not None:
+            if not plan.config.subject_kind.has_workload:
                 again = replace(plan, config=replace(plan.config, crash_model=model))
             # The copy keeps the second run from overwriting what a subclass remembers of the first.
             return copy.copy(self)._record(again, run_dir, progress)  # noqa: SLF001
@@ -246,7 +246,7 @@ def _result_of_task(execution: Execution, task: Task) -> Result:
 def summarize_in_full(execution: Execution) -> Result:
     """Like `summarize`, but also read from a failure's files its circumstances, and the digest of its events."""
     result = summarize(execution)
-    if not result.is_failure or execution.plan.config.is_scenario:
+    if not result.is_failure or not execution.plan.config.subject_kind.has_system:
         return result
     ops = read_history(execution.run_dir / files.HISTORY).lines
     events = node_events.read(execution.run_dir / files.EVENTS)

@@ -49,7 +49,7 @@ def check(first: Execution, run: Execute | None = None, *, equals_original: bool
 def _repeating_cut(first: Execution, run: Execute | None) -> Cut | None:
     """Run the plan cut after its failures have happened. Return that cut, if it repeats the first run."""
     plan = first.plan
-    if plan.config.scenario is not None:  # the user's test decides when its run ends
+    if not plan.config.subject_kind.has_workload:  # the user's test decides when its run ends
         return None
     load_ms = read_performance(first.run_dir).stopped_ms or edits.limit_ms(plan)
     history = read_history(first.run_dir / files.HISTORY).lines

@@ -306,7 +306,7 @@ def needs_no_measurement(config: Config, figures: Exercise | None, latency_ms: M
 def _seeks_capacity(config: Config, explicit: Collection[str]) -> bool:
     """Whether the capacity alone is worth the start of a cluster."""
     is_waived = {"rate_hz", "op_timeout_ms"} <= {*explicit} or {"failover_s", "restart_s"} <= {*explicit}
-    has_load = config.scenario is None and config.workload in PROMPT_WORKLOADS
+    has_load = config.subject_kind.has_workload and config.workload in PROMPT_WORKLOADS
     return has_load and not is_waived and config.time_limit_s >= FITTED_RUN_S_MIN
 
 

@@ -33,7 +33,7 @@ from splitbrain.harness.definition.config.requirements import (
     with_failover_decided,
 )
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.search.subjects.settings import async_tests, validate_config
+from splitbrain.harness.search.subjects.settings import setup_of
 from splitbrain.harness.seeds import fresh_seed
 from splitbrain.nemesis.plan.fault_base import name_of
 from splitbrain.nemesis.plan.kinds import KINDS
@@ -127,7 +127,7 @@ class Prepared(msgspec.Struct, frozen=True):
 
     def choices(self, seed: int) -> Choices:
         """Return the kind of a seed, and its settings with their reasons."""
-        if self.variation == "none" or self.config.scenario is not None:
+        if self.variation == "none" or not self.config.subject_kind.has_workload:
             return self._shared_choices()
         from splitbrain.harness.definition.plan.run_kinds import configure_seed  # noqa: PLC0415 - see the module
         from splitbrain.harness.definition.plan.swarm import swarmed  # noqa: PLC0415
@@ -166,21 +166,17 @@ class Prepared(msgspec.Struct, frozen=True):
 
         `covered_sites` lists, for each kind of fault, the sites that earlier seeds of a search have covered.
         """
-        from splitbrain.harness.definition import plan as plans  # noqa: PLC0415 - see the module
-
         if seed is None:
             seed = self.config.seed if self.config.seed is not None else fresh_seed()
         config = self.config_of(seed)
-        if config.is_scenario:
-            return async_tests().plan_scenario(config, seed)
-        plan = plans.draw(config, seed)
-        if config.scenario is not None and self.purpose != "draft":
+        plan = setup_of(config).plan(seed, self.fault_plan)
+        if not config.subject_kind.has_workload and self.purpose != "draft":
             plan = replace(plan, ops=(), final=())  # the test performs its own operations
         elif covered_sites and self.variation == "search":
             from splitbrain.harness.search.subjects.variation import with_covered_sites  # noqa: PLC0415
 
             plan = with_covered_sites(plan, covered_sites)
-        return plan if self.fault_plan is None else plans.with_faults(plan, self.fault_plan)
+        return plan
 
     def source_lines(self) -> list[str]:
         """Describe each given or changed setting with its value and its source, without secrets."""
@@ -217,14 +213,13 @@ def prepare(
     choices = Choices(*resolved)
     if (
         variation == "search"
-        and choices.config.scenario is None
-        and not choices.config.cluster_kind.is_simulated
+        and choices.config.loads_real_servers
         and (listed := choices.system.sweep_workloads)
     ):
         choices.propose("the first of the adapter's `sweep_workloads`", workload=listed[0])
     # A draft is validated only to learn its nodes: its caller may yet add what it lacks, such as a fault's trigger.
     if purpose != "draft" or choices.config.cluster_kind.names_nodes:
-        validated = validate_config(with_added_faults(choices.config))
+        validated = setup_of(with_added_faults(choices.config)).validate()
         choices.adopt(IMPLIED, replace(validated, faults=choices.config.faults))
     if fault_plan is not None:
         choices.adopt("implied by the fault plan", _for_fault_plan(choices.config, fault_plan))
@@ -251,8 +246,9 @@ def prepare(
 
 def _substitute_notes(config: Config) -> Iterator[str]:
     """Name the faults that replace a script, which needs nodes that report their elections."""
-    if config.is_scenario or drivers.by_name(config.system).command:
-        for name in fault_kinds(config) if config.is_scenario else config.faults:
+    has_system = config.subject_kind.has_system
+    if not has_system or drivers.by_name(config.system).command:
+        for name in config.faults if has_system else fault_kinds(config):
             if name in KINDS and KINDS[name].draw_steps:
                 substitute = name_of(next(KINDS[name].draw(("n1", "n2", "n3"), Random(0))))
                 yield f"note: these nodes report no elections, so random `{substitute}` faults replace {name}"
@@ -267,12 +263,14 @@ def _fit(
 ) -> dict[str, Any]:
     """Let the adapter and the measurement propose their values, and return `Fit.without_restarts`."""
     is_fitted = False
-    if not request.config.is_scenario and not request.draws_faults:
+    if request.config.subject_kind.has_system and not request.draws_faults:
         from splitbrain.harness.search.subjects import fitting  # noqa: PLC0415 - see the module
 
         if is_fitted := fitting.applies_to(choices.config):
             fitting.propose_system_defaults(choices, log)
-    if request.variation == "none" or request.config.scenario is not None:  # otherwise each seed adds them
+    if (
+        request.variation == "none" or not request.config.subject_kind.has_workload
+    ):  # otherwise each seed adds them
         choices.adopt("extended by `added_faults`", with_added_faults(choices.config))
     if not is_fitted or times == "ignored":
         return {}
@@ -295,7 +293,4 @@ def _for_fault_plan(config: Config, file: Path) -> Config:
         raise ConfigError(f"--add-fault cannot extend the fault plan {file}; add the fault to that file")
     if config.require_effect is None:
         config = replace(config, require_effect=True)
-    # A scenario reads the file itself, once its nodes are known.
-    if config.scenario is not None and config.is_scenario:
-        return replace(config, scenario=replace(config.scenario, fault_plan=str(file.absolute())))
-    return replace(config, faults=())
+    return setup_of(config).for_fault_plan(file)

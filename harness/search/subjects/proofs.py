@@ -56,7 +56,7 @@ READ_LEAD_MS = 20
 def possible_kinds(sweep: Sweep) -> set[Suspicion]:
     """Return the suspicions whose proofs need only faults that the user and the adapter allow."""
     has_chosen_faults = bool(sweep.why_chosen(*NARROWING_SETTINGS))  # with a setting such as --fault
-    is_users_test = sweep.config.scenario is not None
+    is_users_test = not sweep.config.subject_kind.has_workload
     if has_chosen_faults or is_users_test:
         return set()  # the user decides on the faults, so a sweep adds none
     inapplicable_faults = sweep.system.inapplicable_faults

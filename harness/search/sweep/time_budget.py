@@ -114,7 +114,7 @@ class TimeBudget:
         A required task goes on past its deadline until it has tested enough. For that, each kind of fault in
         `required_faults` must have had an effect.
         """
-        if self.end_s == math.inf or not _has_real_servers(task):
+        if self.end_s == math.inf or not task.config.loads_real_servers:
             return task
         if is_required and task.has_given_length:
             return task  # the user may be looking for a bug that needs this long
@@ -134,14 +134,9 @@ class TimeBudget:
         return OVERHEAD_S + config.recovery_s
 
 
-def _has_real_servers(task: Task) -> bool:
-    """Whether a task runs real servers until its time limit, unlike a simulation or a scenario (a user's test)."""
-    return not task.config.cluster_kind.is_simulated and task.config.scenario is None
-
-
 def _config_of(task: Task) -> Config | None:
     """Return the settings of a task's run; None if its time cannot be estimated."""
-    if not _has_real_servers(task):
+    if not task.config.loads_real_servers:
         return None
     if task.plan is not None:
         return task.plan.config

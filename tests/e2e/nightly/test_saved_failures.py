@@ -22,6 +22,7 @@ from splitbrain.harness.search.nightly import night as nights
 from splitbrain.harness.search.nightly import recheck
 from splitbrain.harness.search.reproduce.evidence import Evidence
 from splitbrain.harness.search.subjects import base
+from splitbrain.harness.search.subjects.settings import rerun_command
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -206,7 +207,7 @@ def test_a_printed_command_makes_paths_relative_and_no_other_text(tmp_path, monk
     scenario = ScenarioConfig(
         f"{tmp_path}/a.py:test", arg=f"{tmp_path}/text", fault_plan=f"{tmp_path}/faults.json"
     )
-    words = shlex.split(command_of(Config(scenario=scenario), 1))
+    words = shlex.split(rerun_command(Config(scenario=scenario), 1))
     assert {"a.py:test", "faults.json", f"{tmp_path}/text"} <= set(words)
     config = Config(system=f"maelstrom:{tmp_path}/node", system_options={"url": f"file:{tmp_path}/x"})
     assert {"maelstrom:./node", f'url="file:{tmp_path}/x"'} <= set(shlex.split(command_of(config, 1)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Mapping
 
+from splitbrain.harness.addons.maelstrom import MAELSTROM
 from splitbrain.harness.addons.maelstrom.workloads.base import Workload
 from splitbrain.harness.addons.maelstrom.workloads.broadcast import Broadcast
 from splitbrain.harness.addons.maelstrom.workloads.converging import GCounter, GSet, PnCounter
@@ -14,7 +15,6 @@ from splitbrain.harness.addons.maelstrom.workloads.lin_kv import LinKv
 from splitbrain.harness.addons.maelstrom.workloads.lin_mutex import LinMutex
 from splitbrain.harness.addons.maelstrom.workloads.transactions import TxnListAppend, TxnRwRegister
 from splitbrain.harness.addons.maelstrom.workloads.unique_ids import UniqueIds
-from splitbrain.harness.definition.config.own_code import MAELSTROM
 from splitbrain.harness.errors import ConfigError
 
 _ALL: tuple[Workload, ...] = (

@@ -2,12 +2,11 @@
 
 To *conceal* a secret is to replace it with a *reference* such as `env:NAME`, and to *look up* a reference is to find
 its value; see `references`. Secrets can occur in system and workload options, a scenario's argument, and the command
-line of a Maelstrom node, which is stored in the setting `system` after the prefix `MAELSTROM`.
+line of a node, which the setting `system` may hold.
 """
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition.config.credentials.detection import is_secret
 from splitbrain.harness.definition.config.credentials.references import conceal, is_reference, look_up
-from splitbrain.harness.definition.config.own_code import MAELSTROM
+from splitbrain.harness.definition.config.own_code import map_command
 
 if TYPE_CHECKING:
     from splitbrain.harness.definition.config import Config
@@ -29,7 +28,7 @@ def concealed(config: Config) -> Config:
 
 
 def concealed_system(system: str) -> str:
-    """Return the name of a system with references in place of the secrets in a Maelstrom node's command line."""
+    """Return the name of a system with references in place of the secrets in a node's command line."""
     return _map_system(system, conceal)
 
 
@@ -78,11 +77,7 @@ def _map_settings(config: Config, change: Callable[[str, Any], Any]) -> Config:
 
 
 def _map_system(system: str, change: Callable[[str, str], str]) -> str:
-    if not system.startswith(MAELSTROM):
-        return system
-    command = shlex.split(system.removeprefix(MAELSTROM))
-    changed = map_arguments(command, change)
-    return system if changed == command else MAELSTROM + shlex.join(changed)
+    return map_command(system, lambda words: map_arguments(words, change))
 
 
 def _secrets_in(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -17,7 +17,7 @@ from splitbrain.harness.search.shrink.simulated import shrink
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import Prepared
-from splitbrain.harness.search.subjects.settings import validate_config
+from splitbrain.harness.search.subjects.settings import setup_of
 from splitbrain.harness.store.check_kinds import KINDS
 from splitbrain.nemesis.plan.faults import FaultError, Kill, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -77,7 +77,7 @@ def test_what_cannot_be_is_refused():
 
 def test_hasty_changes_set_off_faults_as_other_changes_do():
     config = Config(faults=("membership-hasty", "split-in-change"))
-    assert validate_config(config) == config
+    assert setup_of(config).validate() == config
 
 
 @pytest.mark.integration

@@ -1,4 +1,4 @@
-"""Maelstrom's `harness.definition.plan.model.Conventions`: node names, network and the timing of faults.
+"""Maelstrom's `harness.definition.plan.model.Conventions`: its settings, node names, network and timing of faults.
 
 Each kind of fault starts and stops in turn, at intervals that are uniform between zero and twice `fault_interval_s`.
 So a partition lasts about ten seconds, and nodes with election timeouts of seconds can elect a leader during it.
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from random import Random
 
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.model import Repeatability
 from splitbrain.harness.definition.config.system_profiles import SystemProfile
 from splitbrain.harness.definition.workloads import settings_of
 from splitbrain.harness.seeds import Streams, between
@@ -24,6 +25,15 @@ PARTITION = "partition"
 TOPOLOGIES: tuple[Topology, ...] = ("one", "halves", "majorities-ring", "minority-third")
 SHORTEST_MS = 10  # the minimum length of a fault, and of the gap between two faults
 HOP_MEAN_US = 2000  # the mean delay of a message with --latency 0
+
+
+def repeatability(config: Config) -> Repeatability:
+    return "statistical" if config.workload_options.get("clock") == "real" else "checked"
+
+
+def unlimited_settings(config: Config) -> tuple[str, ...]:
+    """The hosts are only names of nodes. The rate may be 0: Maelstrom's tutorial observes an election without load."""
+    return ("hosts", "rate_hz") if config.rate_hz == 0 and not config.liveness else ("hosts",)
 
 
 def node_names(config: Config) -> tuple[str, ...]:
