@@ -209,11 +209,11 @@ def _with_workload_of_file(suite: Resolved, system: Driver) -> Resolved:
     problem = f"the system {system.name} supports no workload that is built in"
     if command := _command_with_suite(place):
         raise ConfigError(f"{problem}; to verify it with its own, run `{command}`")
-    _, system = flags.words_of(suite.config, ["system"])
+    _, system_argument = flags.words_of(suite.config, ["system"])
     toml = f"{Path(file).stem}.toml"
     raise ConfigError(
         f"{problem}; implement the methods that a workload needs, such as `read` and `write` (docs/own-system.md). "
-        f'For a workload of your own, write `system = "{system}"`, `cluster = "{suite.config.cluster}"`, '
+        f'For a workload of your own, write `system = "{system_argument}"`, `cluster = "{suite.config.cluster}"`, '
         '`workload = "FILE.py:CLASS"` and `checkers = ["FILE.py:CLASS"]` into '
         f"{toml}, and run `{shell_command('splitbrain', 'verify', toml)}`"
     )

@@ -67,7 +67,7 @@ NAMES = ("Leaderless", "WithLeader", "Complete", "Slow", "Single", "Application"
 def any_machine():
     """Replace all that a sweep learns from this machine: its measurements, and the faults that it can inject."""
 
-    def measure(config, _log, **_options):
+    def measure(_system, config, _log, **_options):
         is_slow = config.system.endswith(":Slow")
         return Measurement(Timing(1900, 14_000), capacity=Capacity(17, 1300) if is_slow else None)
 

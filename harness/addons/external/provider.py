@@ -105,6 +105,6 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> ExternalCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    check(plan)  # not every rerun of a stored plan is validated first
+    check(plan, system)  # not every rerun of a stored plan is validated first
     register_inherited_secrets()  # so that output masks a password from a variable, such as PGPASSWORD
     return ExternalCluster(ExternalMachines(plan, system, run_dir))
