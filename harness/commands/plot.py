@@ -8,7 +8,6 @@ from pathlib import Path
 
 from splitbrain.harness.report import plot
 from splitbrain.harness.store import files
-from splitbrain.harness.store.legacy import upgraded
 from splitbrain.harness.store.results import read_results
 
 
@@ -25,6 +24,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Write the plot, and print its path."""
     file: Path = args.output or args.run_dir / files.PLOT
-    plot.save(args.run_dir, upgraded(read_results(args.run_dir), args.run_dir), file)
+    plot.save(args.run_dir, read_results(args.run_dir), file)
     sys.stdout.write(f"{file}\n")
     return 0

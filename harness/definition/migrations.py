@@ -26,16 +26,19 @@ _REVISIONS = {
 _Members = dict[str, msgspec.Raw]
 
 
-class _Revision(msgspec.Struct):
+class _Earlier(msgspec.Struct):
     revision: int = 0
+    profile: str = ""
 
 
 def plan_document(document: bytes) -> bytes:
     """Return today's form of a plan."""
     plan = msgspec.json.decode(document, type=_Members)
-    revision = msgspec.json.decode(document, type=_Revision, strict=False).revision
+    earlier = msgspec.json.decode(document, type=_Earlier, strict=False)
     plan.pop("revision", None)
-    plan |= {field: msgspec.Raw(b"true") for field, first in _REVISIONS.items() if revision >= first}
+    plan |= {field: msgspec.Raw(b"true") for field, first in _REVISIONS.items() if earlier.revision >= first}
+    if earlier.profile:  # these came with the profiles of real servers
+        plan |= dict.fromkeys(("stops_at_violation", "keeps_drawn_options"), msgspec.Raw(b"true"))
     plan.pop("is_detached", None)  # whether a run on `compose` got copies of its mounts, as each does now
     # Plans from before the setting `crash_model` used the ordered model.
     return _with_todays_config(plan, {"crash_model": msgspec.Raw(b'"ordered"')})
@@ -43,7 +46,9 @@ def plan_document(document: bytes) -> bytes:
 
 def sweep_header(document: bytes) -> bytes:
     """Return today's form of the first line of a sweep's results."""
-    return _with_todays_config(msgspec.json.decode(document, type=_Members), {})
+    header = msgspec.json.decode(document, type=_Members)
+    header.pop("guided", None)  # a guided sweep of 0.1.0 resumes with its remaining seeds
+    return _with_todays_config(header, {})
 
 
 def _with_todays_config(members: _Members, former_defaults: _Members) -> bytes:

@@ -29,7 +29,7 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.events import Message, Trace
 from splitbrain.harness.store.failure import Failure
-from splitbrain.harness.store.legacy import node_failures, same_line
+from splitbrain.harness.store.migrations import failures_in, same_line
 from splitbrain.harness.store.recorder import MemoryRecorder
 from splitbrain.harness.store.results import Results
 
@@ -134,7 +134,7 @@ def save_again(run_dir: Path, plan: Plan, result: Results) -> None:
     checks = [check for check in check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
     failure = next(filter(None, (check.failure for check in checks)), None)
     if failure is None and result.wrong_s:
-        failure = next(iter(node_failures(result, ops)), None)
+        failure = next(iter(failures_in(result, ops)), None)
     result_trace = (
         _messages(run_dir, plan, failure) if failure else trace(plan, run_dir / files.HISTORY, None)
     )

@@ -17,7 +17,7 @@ from splitbrain.checkers.formats import unpack
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.store import files
 from splitbrain.harness.store.cluster_facts import Facts
-from splitbrain.harness.store.legacy import same_values
+from splitbrain.harness.store.migrations import same_values
 from splitbrain.harness.store.results import find_results
 
 #: Entries of an environment with these prefixes are digests, which mean nothing to a reader.

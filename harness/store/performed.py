@@ -52,7 +52,7 @@ class Performance(msgspec.Struct):
 
 
 def read_performance(run_dir: Path) -> Performance:
-    """Read the file; the result is empty if the run was simulated or killed, or is from version 0.3.0 or older."""
+    """Read the file; the result is empty if the run was simulated or killed, or lacks it."""
     with contextlib.suppress(OSError, ConfigError, msgspec.DecodeError):
         return msgspec.json.decode(
             read_json(run_dir / files.PERFORMED, "file", PLAN_BYTES_MAX), type=Performance

@@ -1,6 +1,6 @@
 """`results.json` as a typed value, `Results`, with its one reader; and `Run`, its view in the Python API.
 
-The reader takes the files of every release. A missing field gets its default, and an unknown one is ignored.
+A missing field gets its default, and an unknown one is ignored. The reader applies `harness.store.migrations`.
 
 A signature is a short text that identifies a failure across runs. A finding is the structured form of a problem that a
 check found.
@@ -42,8 +42,8 @@ class CheckResult(msgspec.Struct, Judged, frozen=True, kw_only=True):
         name: the name of the check, such as `linearizable`, `stats` or `harness`; docs/verdicts.md lists them.
         valid: `valid`, `invalid` or `unknown`.
         lines: the human-readable explanation.
-        code: the stable code of its first finding, such as `node-crashed`; docs/store.md lists them. Empty if there is
-            none, and for a run stored by an earlier release.
+        code: the stable code of its first finding, such as `node-crashed`; docs/store.md lists them. Empty if the
+            run has stored none.
     """
 
     name: str
@@ -157,15 +157,15 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     """The content of `results.json`; docs/store.md describes the fields.
 
     Attributes:
-        signature: None if an early release stored the run; see `harness.run.checks.stored`.
+        signature: None if the run has not stored it; see `harness.run.checks.migrations`.
         code: why the run is unknown (`checkers.verdict.unknown`); else empty.
         details: the field `checks`, with all figures of each check.
-        wrong_s: the time of the earliest failure; None if there is none, and unset if an early release stored the run.
-        failures: the failures of all checks; the first is the one that the signature names. Unset up to release 0.4.0.
+        wrong_s: the time of the earliest failure; None if there is none.
+        failures: the failures of all checks; the first is the one that the signature names.
         reach: on real servers, the sites that were crashed and what was not tried (`harness.run.checks.reach`).
         rerun_command: the command that repeats a single run that did not pass.
-        settings: unset if the run was given its plan, and up to release 0.9.0.
-        design: see `harness.run.checks.design.Design`; empty up to release 0.11.0.
+        settings: unset if the run was given its plan.
+        design: see `harness.run.checks.design.Design`.
         final_index: see `harness.store.facts.RunRecord`.
     """
 
@@ -241,7 +241,11 @@ def read_results(run_dir: Path) -> Results:
         ) from None
     except (ValueError, HistoryError, RecursionError) as error:
         raise ConfigError(f"{file} holds no results of a run ({error}); give another run directory") from None
-    return results
+    if results.design:  # every run stores that today
+        return results
+    from splitbrain.harness.store import migrations  # noqa: PLC0415 - slow to load
+
+    return migrations.upgraded(results, run_dir)
 
 
 def find_results(run_dir: Path) -> Results | None:
@@ -266,7 +270,7 @@ class Run(msgspec.Struct, Judged, frozen=True, kw_only=True):
         wall_seconds: the real time spent running and checking.
         history_sha256: a digest of the history; identical simulated runs have the same digest.
         bug: the seeded bug that was enabled in the system, or None.
-        signature: the failure signature; empty for a valid run, and for a run stored by an earlier release.
+        signature: the failure signature; empty for a valid run, and for one that has stored none.
         code: for an unknown run, the stable code of its reason (docs/verdicts.md); else empty.
     """
 

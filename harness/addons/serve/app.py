@@ -38,7 +38,6 @@ from splitbrain.harness.report.page.document import POLICY as REPORT_POLICY
 from splitbrain.harness.run.checks.signature import describe
 from splitbrain.harness.search.nightly import reports
 from splitbrain.harness.store import files, links
-from splitbrain.harness.store.legacy import upgraded
 from splitbrain.harness.store.results import Results, read_results
 from splitbrain.nemesis.plan.descriptions import describe_proof
 
@@ -350,7 +349,7 @@ def _chunks(file: Path) -> Any:
 def _results(run: Run) -> Results | None:
     """Return the results of a run; None if it has not finished, or they are damaged."""
     try:
-        return upgraded(read_results(run.directory), run.directory)
+        return read_results(run.directory)
     except ConfigError:
         return None
 

@@ -2,8 +2,8 @@
 
 A relative path is looked up next to the file that contains it, and then in the current directory.
 
-Run directories, saved failures and sweeps store paths relative to their own folder; earlier releases stored absolute
-paths. If the stored run has moved, each path resolves to the file with the longest matching suffix (*tail*) under a
+Run directories, saved failures and sweeps store paths relative to their own folder, if they are in the
+checkout. If the stored run has moved, each path resolves to the file with the longest matching suffix (*tail*) under a
 parent folder or the current directory. So a replay tests the current checkout, even if the old one still exists.
 
     saved as   /ci/build-17/tests/mydb.py:MyDb
@@ -159,9 +159,8 @@ def _find_directory(row: Setting, path: Path, folder: Path) -> Path:
             _first_existing(row, (root / tail for tail in _tails(path) for root in (*projects, Path.cwd())))
             or path
         )
-    # Releases up to 0.4.0 stored absolute paths, so this directory may belong to another checkout. A parent of it is
-    # the root of such a checkout if it has a folder of runs or saved failures at the same relative path as our project
-    # does. In that case, prefer the same directory in our project.
+    # An absolute directory may belong to another checkout, whose root has a folder of runs or saved failures at the
+    # same relative path as our project does. In that case, prefer the same directory in our project.
     counterparts = (
         root / path.relative_to(old_root)
         for old_root in (path, *path.parents[:-1])

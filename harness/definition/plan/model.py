@@ -105,6 +105,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             catching up.
         maps_leaders: whether the current leader stands for `FaultEvent.leader`, as it always does in a replay.
         avoids_idle_work: whether a run on virtual time leaves out the polls and wake-ups that can show nothing new.
+        stops_at_violation: whether a run on virtual time looks for a violation while it runs, so that it can end early.
+        keeps_drawn_options: whether a saved failure of real servers keeps the system options that its seed drew.
     """
 
     version: int
@@ -142,6 +144,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     goes_on_without_cut_off_nodes: bool = False
     maps_leaders: bool = False
     avoids_idle_work: bool = False
+    stops_at_violation: bool = False
+    keeps_drawn_options: bool = False
 
 
 class Conventions(Protocol):
@@ -250,6 +254,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         goes_on_without_cut_off_nodes=has_real_servers,
         maps_leaders=has_real_servers,
         avoids_idle_work=has_real_servers,
+        stops_at_violation=has_real_servers,
+        keeps_drawn_options=has_real_servers,
         marks_final_reads=True,
     )
 

@@ -194,9 +194,9 @@ def _read_row(run_dir: Path) -> Row:
         verdict = results.verdict
         signature = results.signature
         if signature is None:
-            from splitbrain.harness.run.checks import stored  # noqa: PLC0415 - slow to load, and only for old runs
+            from splitbrain.harness.run.checks import migrations  # noqa: PLC0415 - slow to load
 
-            signature = "" if verdict == "valid" else stored.signature_of(run_dir)
+            signature = "" if verdict == "valid" else migrations.signature_of(run_dir)
     except ConfigError as error:
         return Row(
             name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS_MAX]

@@ -45,7 +45,7 @@ from splitbrain.harness.store import files, inevitability, node_logs
 from splitbrain.harness.store.events import Message, Trace
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.inevitability import Inevitability
-from splitbrain.harness.store.legacy import deaths_of, upgraded
+from splitbrain.harness.store.migrations import deaths_of
 from splitbrain.harness.store.results import Results, StoredCheck, StoredFault, find_results
 from splitbrain.harness.store.stall import Outage
 
@@ -295,7 +295,7 @@ def read(run_dir: Path) -> Source:
         op_count = 0
         length_us = int(plan.config.time_limit_s * 1e6)
     else:
-        results = upgraded(replace(results, details=results.details | trace.checks), run_dir)
+        results = replace(results, details=results.details | trace.checks)
         figures = _figures(results)
         faults = results.fault_events
         has_failed = results.valid is False or results.failure is not None

@@ -30,7 +30,7 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.run.checks.further import further_verdicts
 from splitbrain.harness.run.checks.linearizable import judge_run
-from splitbrain.harness.store import legacy
+from splitbrain.harness.store import migrations
 from splitbrain.harness.store.failure import UNCLASSIFIED
 
 #: The checkers of transactions report dependency cycles, such as "T1 must come before T2, and T2 before T1". These are
@@ -75,8 +75,8 @@ def load_end_of(ops: Sequence[Op], config: Config, final_index: int | None) -> L
     if final_index is not None:
         return LoadEnd(final_index, ops[final_index - 1].time_ns if final_index else -1)
     limit_ns = int(config.time_limit_s * 1e9)
-    time_ns = legacy.guess_load_end_ns(ops, limit_ns, config.recovery_s)
-    return LoadEnd(legacy.guess_final_index(ops, time_ns), time_ns, limit_ns)
+    time_ns = migrations.guess_load_end_ns(ops, limit_ns, config.recovery_s)
+    return LoadEnd(migrations.guess_final_index(ops, time_ns), time_ns, limit_ns)
 
 
 def verdicts_by_anomaly(

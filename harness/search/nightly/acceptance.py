@@ -176,7 +176,7 @@ def _may_be_loss(finding: Finding) -> bool:
     """Whether a saved stale read may be that of a lost value."""
     assert finding.saved is not None, "`Acceptance` knows only saved failures"
     failure = finding.saved.failure
-    # Releases up to 0.8.0 recorded neither that circumstance nor any other signatures.
+    # A record without a list of other signatures does not say whether it has that circumstance.
     is_unrecorded = failure.other_signatures is None and failure.state == "open"
     return is_unrecorded or Circumstance.LOST_VALUE in failure.circumstances
 

@@ -19,7 +19,7 @@ _COMPLETED = ("passed", "failed", "not reached")
 class _Check(msgspec.Struct):
     name: str
     status: str
-    has_result: bool = True  # up to release 0.9.0, the status alone says so
+    has_result: bool = True  # if it is missing, the status alone says so
 
 
 class _Exercise(msgspec.Struct):

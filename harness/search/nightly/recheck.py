@@ -79,7 +79,7 @@ class Recheck:
                     f"the code has changed, so its earlier passing trials ({clean}) no longer count"
                 )
             finding.saved = self.saved._replace(failure=replace(self.failure.reopened(), code=code))
-        # Up to release 0.8.0, a form was also marked as shrunk if the search had followed another bug.
+        # Without a list of other signatures, the search that left the plan as it was may have followed another bug.
         if self.failure.other_signatures is None and self.saved.plan == self.saved.plan_of(FormName.ORIGINAL):
             self.set_state(FormName.BEST, FormState.UNSHRUNK)
         self._plan_trials()

@@ -117,8 +117,8 @@ class Suite(msgspec.Struct, frozen=True):
             for name, row in SETTINGS.items()
             if row.owner != "test" and not row.path
         }
-        # Keep the system options that the seed drew, which on real servers needs a profile. Take the others from today.
-        if saved.repeatability == "exact" or plan.profile:
+        # Keep the system options that the seed drew. Take the others from today.
+        if saved.repeatability == "exact" or plan.keeps_drawn_options:
             drawn = {
                 name: value for name, value in saved.system_options.items() if name not in plan.suite_options
             }
@@ -164,7 +164,7 @@ class Settings(msgspec.Struct, frozen=True):
         return next(iter(named or [suite for suite in self.suites if name in suite.former_names]), None)
 
     def entry_for(self, signature: str, *, of_any_system: bool = False) -> str | None:
-        """Return the key of `[accept]` that is this signature, or its name in an earlier release."""
+        """Return the key of `[accept]` that covers this signature."""
         if signature in self.accepted:
             return signature
         found = Signature.parse(signature)

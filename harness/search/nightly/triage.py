@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from splitbrain.harness.search.migrations import is_renamed
 from splitbrain.harness.search.nightly.acceptance import Acceptance, entry_of, losses_behind
 from splitbrain.harness.search.nightly.findings import Finding
 from splitbrain.harness.search.nightly.recheck import Recheck
-from splitbrain.harness.search.nightly.renaming import is_renamed
 from splitbrain.harness.search.nightly.settings import Settings
 from splitbrain.harness.search.subjects.base import Result
 from splitbrain.harness.store.circumstance import Circumstance, difference_in_role
@@ -38,7 +38,7 @@ class Triage:
         return signature if is_shown else None
 
     def follow_renaming(self, recheck: Recheck, result: Result) -> None:
-        """Give a failure of an earlier release the signature that a run of its own plan has today."""
+        """Give a saved failure the signature that a run of its own plan has today."""
         failure, rules = recheck.failure, self.rules(recheck.finding.suite)
         if failure.signature_in(result) or recheck.has_new_options:
             return
@@ -82,8 +82,8 @@ class Triage:
     def list_signatures(self, recheck: Recheck, result: Result) -> None:
         """List the other signatures in a run of a failure's own plan, except those of other known failures.
 
-        The user accepts what the first report lists, so a later night adds nothing. An earlier release listed none;
-        its failure gets those of the very run that it has recorded.
+        The user accepts what the first report lists, so a later night adds nothing. A failure that has no list
+        gets those of the very run that it has recorded.
         """
         failure, rules = recheck.failure, self.rules(recheck.finding.suite)
         is_new, own = recheck.finding.state == "new", failure.signature_in(result)

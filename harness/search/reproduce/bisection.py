@@ -29,7 +29,7 @@ from splitbrain.harness.seeds import MAX_SEED, Reseed, Streams, below, between
 from splitbrain.harness.store import divergence
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.inevitability import Inevitability, Sample
-from splitbrain.harness.store.legacy import same_values
+from splitbrain.harness.store.migrations import same_values
 from splitbrain.harness.store.results import find_results
 from splitbrain.nemesis.plan.schedule import FaultEvent
 

@@ -43,11 +43,12 @@ from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_js
 from splitbrain.harness.definition.plan.model import read_adapted
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.run.checks.signature import Signature
+from splitbrain.harness.search import migrations
 from splitbrain.harness.search.reproduce.evidence import Evidence
 from splitbrain.harness.search.reproduce.forms import Form, FormName, FormState
 from splitbrain.harness.search.shrink import edits
 from splitbrain.harness.search.subjects.base import Result
-from splitbrain.harness.store import legacy, links
+from splitbrain.harness.store import links
 from splitbrain.harness.store.circumstance import Circumstance
 from splitbrain.harness.store.failure import is_same_failure
 from splitbrain.harness.store.files import (
@@ -60,10 +61,8 @@ from splitbrain.harness.store.files import (
     STORY,
     write_atomically,
 )
-from splitbrain.harness.store.own_files import without_own_files
 
-#: In version 1 a signature named neither the anomaly nor the system, and one passing run made a failure fixed.
-VERSION = 2
+VERSION = 2  # see `harness.search.migrations`
 NAME_CHARS = 40  # of the signature in a folder's name
 SAME_NAME_MAX = 1_000  # folders whose names differ only in a numeric suffix
 #: The marker is an empty file because a full disk usually has room for one, and git keeps it, unlike an empty folder.
@@ -98,21 +97,21 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         needs_shrinking: some form is not shrunk yet.
         sites_digest: identifies the failpoint sites of that last failing run.
         exact_form: describes the result of the move to virtual time; "" before that.
-        by_kind: the counts for each kind of trial, which decide when it is fixed. Releases up to 0.6.0 kept none.
+        by_kind: the counts for each kind of trial, which decide when it is fixed.
         in_suite: how many of the suite's seeds showed it, in the nightly runs that saw it.
         trial_seconds: the duration of the latest trial of each kind.
         code, failing_code: digests of the code on which the clean trials ran, and on which it last showed.
         confirmations: the files of `splitbrain confirm` that this record includes.
-        forms: the state of each form. Releases up to 0.7.0 kept none; see `state_of`.
+        forms: the state of each form; see `state_of`.
         circumstances: those in which it showed before it was accepted. They say which bugs an entry for its folder
-            in `[accept]` covers. Releases up to 0.7.0 kept none.
-        has_all_circumstances: false up to release 0.11.0, which left some to be read from the plan and the timeline.
+            in `[accept]` covers.
+        has_all_circumstances: false until those that the plan and the timeline show are added.
         ended_acceptance: the reason of its entry in `[accept]` at the time when it returned after a fix.
         other_signatures: the further signatures of its own plans when it was saved, each with its circumstances. None
-            in releases up to 0.8.0.
+            until they are listed.
         is_tried_without_faults: its plans have run without their faults; `circumstances` has the result.
-        former_signature: the signature that an earlier release gave it, if that was another.
-        cut_s: only from release 0.11.0: the length to which its first plan was cut.
+        former_signature: the signature under which it was saved, if that was another.
+        cut_s: the length to which its first plan was cut, if the record says so.
     """
 
     suite: str
@@ -224,7 +223,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     def was_seen_since(self, earlier: FailureRecord | None) -> bool:
         """Whether this record has a sighting that an earlier one lacks.
 
-        Older releases do not write `last_seen`, so the counts are compared too: `trials` grows only at a sighting.
+        `last_seen` may be missing, so the counts are compared too: `trials` grows only at a sighting.
         """
         return (
             earlier is None
@@ -348,7 +347,7 @@ class Saved(NamedTuple):
 
     @property
     def first_plan(self) -> Plan:
-        """The plan with which it was found; early releases did not keep that."""
+        """The plan with which it was found, or else its best."""
         return self.other_plans.get(FormName.ORIGINAL, self.plan)
 
     @property
@@ -420,12 +419,12 @@ def read(directory: Path, adapt: Callable[[Plan], Plan] = lambda plan: plan) -> 
 
 
 def _with_all_circumstances(saved: Saved) -> Saved:
-    """Complete the circumstances of a new failure, or of one from an earlier release. No later plan changes them."""
+    """Complete the circumstances of a failure, once. No later plan changes them."""
     if saved.failure.has_all_circumstances:
         return saved
     of_plan = Circumstance.AFTER_FAULT if saved.plan.faults else Circumstance.NO_FAULT
     saved = saved.with_circumstances(
-        [of_plan, *(saved.circumstances or legacy.circumstances_in(saved.story))]
+        [of_plan, *(saved.circumstances or migrations.circumstances_in(saved.story))]
     )
     return saved._replace(failure=replace(saved.failure, has_all_circumstances=True))
 
@@ -478,9 +477,7 @@ def _read_record_file(file: Path) -> FailureRecord:
         raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
-    failure = replace(failure, programs=without_own_files(failure.programs))
-    # Version 1 called it fixed without a trial.
-    return failure if failure.evidence.clean else failure.reopened()
+    return migrations.failure_record(failure)
 
 
 def directories(folder: Path) -> list[Path]:

@@ -12,7 +12,7 @@ from splitbrain.harness.search.reproduce.replay import Replay
 from splitbrain.harness.search.subjects.environment import environment_of
 from splitbrain.harness.store import divergence, files
 from splitbrain.harness.store.cluster_facts import Cut, Facts
-from splitbrain.harness.store.legacy import same_values
+from splitbrain.harness.store.migrations import same_values
 from splitbrain.harness.store.results import find_results
 
 

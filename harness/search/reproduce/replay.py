@@ -35,7 +35,7 @@ from splitbrain.harness.definition.config.paths import with_absolute_paths
 from splitbrain.harness.definition.config.validation import require_runnable
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SplitbrainError, Valid
-from splitbrain.harness.run.checks import stored
+from splitbrain.harness.run.checks.migrations import signature_of
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.search.reproduce import corpus, exact_form, failpoints, trials
 from splitbrain.harness.search.reproduce.corpus import FailureRecord, Saved
@@ -406,7 +406,7 @@ def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
     is_same_cluster = cluster in (None, plan.config.cluster)
     plan = trials.reproduction_of(plan, run_dir) if is_same_cluster else performed(plan, run_dir)
     with contextlib.suppress(ConfigError):  # a run that was killed has no results
-        signature = stored.signature_of(run_dir)
+        signature = signature_of(run_dir)
         results = read_results(run_dir)
         if signature.startswith(CRASH_SIGNATURE) or results.valid is False:
             failure = FailureRecord(

@@ -327,7 +327,7 @@ def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
 
     That is the plan itself if its runs repeat exactly, and else the plan as the run really `performed` it.
     """
-    if plan.profile and (run_dir / files.PLAN).exists():
+    if not plan.config.cluster_kind.is_simulated and (run_dir / files.PLAN).exists():
         # It has what the run chose, and where a deadline came.
         stored = read(run_dir / files.PLAN)
         if stored.is_replay and not plan.is_replay:  # it was the run's proof that failed

@@ -17,7 +17,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op, read_history
@@ -33,7 +32,7 @@ from splitbrain.harness.search.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.seeds import MAX_SEED
 from splitbrain.harness.store import files, node_events
 from splitbrain.harness.store.failure import Failure
-from splitbrain.harness.store.legacy import node_failures
+from splitbrain.harness.store.migrations import failures_in
 from splitbrain.harness.store.performed import read_performance
 from splitbrain.harness.store.results import Results
 from splitbrain.nemesis.plan.faults import Hold
@@ -81,8 +80,7 @@ class FailingRun:
             )
         ]
         if results is not None:
-            # Add the failures that the run stored. Older releases stored no list, so theirs are reconstructed.
-            stored = node_failures(results, ops) if results.failures is UNSET else results.failures
+            stored = failures_in(results, ops)
             violations += [
                 violation for violation in stored if violation.key is None or 0 <= violation.index < len(ops)
             ]

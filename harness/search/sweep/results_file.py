@@ -9,25 +9,22 @@ A *sweep* runs one configuration under many seeds. A seed *draws* a setting if i
 
 from __future__ import annotations
 
-import contextlib
 import datetime as dt
 import os
-from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 import msgspec
 
-from splitbrain.harness.definition import migrations
 from splitbrain.harness.definition.choices import Fit
 from splitbrain.harness.definition.config import Config, paths
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.config.own_code import short
-from splitbrain.harness.definition.plan.model import profile_of
+from splitbrain.harness.definition.migrations import sweep_header
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.run.checks.stored import signature_of
-from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result
+from splitbrain.harness.search import migrations
+from splitbrain.harness.search.subjects.base import Result
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.store.files import write_atomically
 from splitbrain.harness.store.store import unwritable
@@ -40,23 +37,20 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         swarm: each seed draws its own mix of faults and rates (`--swarm`).
-        guided: set only in files of version 0.1.0. Such a sweep resumes with its remaining seeds.
         splitbrain: a constant that marks the kind of file.
         stated: the names of the settings that the user set; each seed draws the others. With None it draws none.
-        until_s: the time limit, which starts anew on resuming; None for no limit. Unset in files of version 0.1.0.
-        code_version: a digest of the tested code; None in files up to version 0.5.0.
-        explicit: the names of the settings that the user set, also if `stated` is None; empty up to version 0.6.0.
+        until_s: the time limit, which starts anew on resuming; None for no limit. Unset if it is unknown.
+        code_version: a digest of the tested code; None if it is unknown.
+        explicit: the names of the settings that the user set, also if `stated` is None.
         needs_calibration: the system is yet to be measured, after the first basic check.
         basic_checks: the results of the basic checks that have no line.
         accept: the signatures and the settings files of `--accept`. The results are stored as they were before it.
-        fit: None in files up to version 0.9.0.
     """
 
     config: Config
     first: int
     last: int
     swarm: bool = False
-    guided: bool = False
     splitbrain: str = "sweep"
     version: int = 1
     stated: tuple[str, ...] | None = None
@@ -86,13 +80,8 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def prepared(self) -> Prepared:
         """The sweep's settings, as they were fitted when it began."""
         if self.stated is not None:
-            return Prepared(self.config, self.stated, "search", fit=self.fit or self._old_fit())
+            return Prepared(self.config, self.stated, "search", fit=self.fit or Fit())
         return Prepared(self.config, self.explicit, "swarm" if self.swarm else "none", fit=self.fit or Fit())
-
-    def _old_fit(self) -> Fit:
-        """A file without `fit` shows a limit on the rate only by the lowered value."""
-        is_lowered = self.config.rate_hz < min(Config().rate_hz, profile_of(self.config).rate_hz_max)
-        return Fit(limits={"rate_hz": self.config.rate_hz} if is_lowered else {})
 
 
 class ResultsFile:
@@ -171,9 +160,12 @@ def resume(path: Path) -> ResultsFile:
         data = path.read_bytes()
         complete_lines = data[: data.rfind(b"\n") + 1]
         lines = complete_lines.splitlines()
-        header = msgspec.json.decode(migrations.sweep_header(lines[0] if lines else b""), type=Header)
+        header = msgspec.json.decode(sweep_header(lines[0] if lines else b""), type=Header)
         header = msgspec.structs.replace(header, config=paths.located(header.config, path))
-        done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
+        header = migrations.with_fit(header)
+        done = migrations.sweep_results(
+            [msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system
+        )
         if len(complete_lines) < len(data):
             os.truncate(path, len(complete_lines))
         return ResultsFile(path, header, (*header.basic_checks, *done))
@@ -183,25 +175,3 @@ def resume(path: Path) -> ResultsFile:
         raise ConfigError(
             f"sweep {path}: not the results file of a sweep: {error}; give another file"
         ) from None
-
-
-def _migrated(results: Sequence[Result], system: str) -> tuple[Result, ...]:
-    """Update the failure signatures that an earlier release wrote, so that one bug stays one group.
-
-    A current signature ends with the system's name in parentheses. An old one is recomputed from its stored run if
-    possible, and otherwise only gets that suffix.
-    """
-    migrated = []
-    for result in results:
-        signature_text = result.signature
-        if (
-            signature_text
-            and signature_text != DISAGREEMENT
-            and not signature_text.endswith(f" ({short(system)})")
-        ):
-            signature_text = f"{signature_text} ({short(system)})"
-            if result.run_dir is not None:
-                with contextlib.suppress(ConfigError):  # the run may have been removed
-                    signature_text = signature_of(Path(result.run_dir))
-        migrated.append(msgspec.structs.replace(result, signature=signature_text))
-    return tuple(migrated)

@@ -15,7 +15,7 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import Prepared
-from splitbrain.harness.store.legacy import same_values
+from splitbrain.harness.store.migrations import same_values
 
 
 def check(*operations):

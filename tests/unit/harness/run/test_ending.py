@@ -66,7 +66,9 @@ def run_until(reasons, monkeypatch, budget=None):
     if Reason.OVERTIME in reasons:
         monkeypatch.setattr(runner.DeadlineWatch, "wait_for_overtime", lambda _: asyncio.sleep(AT_S, True))
     if Reason.TOO_BUSY in reasons:  # only a virtual cluster has that watcher
-        plan = replace(plan, profile="database", config=replace(config, cluster="virtual"))
+        plan = replace(
+            plan, profile="database", stops_at_violation=True, config=replace(config, cluster="virtual")
+        )
     heal_all = mock.create_autospec(runner.Injector.heal_all, side_effect=runner.Injector.heal_all)
     monkeypatch.setattr(runner.Injector, "heal_all", heal_all)
     record = runner.run(

@@ -12,7 +12,7 @@ from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.seeds import Streams, skewed
-from splitbrain.harness.store.legacy import same_values
+from splitbrain.harness.store.migrations import same_values
 from splitbrain.nemesis.plan.kinds import FAULTS
 
 

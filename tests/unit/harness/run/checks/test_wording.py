@@ -18,13 +18,12 @@ from splitbrain.harness.run.checks import progress, report
 from splitbrain.harness.run.checks.completion import check_harness
 from splitbrain.harness.run.checks.effect import check_faults
 from splitbrain.harness.run.checks.findings import FaultWithoutEffect, Reason
+from splitbrain.harness.run.checks.migrations import signature_of
 from splitbrain.harness.run.checks.node_invariants import check_invariants
 from splitbrain.harness.run.checks.replicas import check_replicas
 from splitbrain.harness.run.checks.signature import describe, signature
 from splitbrain.harness.run.checks.stats import check_operations
-from splitbrain.harness.run.checks.stored import signature_of
 from splitbrain.harness.store.facts import RunRecord
-from splitbrain.harness.store.legacy import upgraded
 from splitbrain.harness.store.replica_progress import Lag
 from splitbrain.harness.store.replicas import Replicas
 from splitbrain.harness.store.results import read_results
@@ -153,10 +152,10 @@ def test_results_of_an_earlier_release_get_findings_and_sentences(run_dir):
     old["checks"] = {
         "invariants": {"valid": False, "lines": ["Log Matching: n1; before it: n1 votes; n2 leads"]}
     }
-    del old["signature"]
+    del old["signature"], old["design"]
     assert any([fault.pop("text") for fault in old["fault_events"]])  # noqa: C419 - removes all
     (run_dir / "results.json").write_text(json.dumps(old))
-    results = upgraded(read_results(run_dir), run_dir)
+    results = read_results(run_dir)
     assert results.fault_events == today.fault_events
     assert results.checks["invariants"].violations()[0].preceding == VIOLATION.preceding
     assert signature_of(run_dir) == "invariants: Log Matching (raft)"

@@ -13,7 +13,7 @@ from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.linearizable import check_model
 from splitbrain.harness.run.checks.signature import normalize, signature
 from splitbrain.harness.store import files
-from splitbrain.harness.store.legacy import anomaly_in, violation_in
+from splitbrain.harness.store.migrations import anomaly_in, violation_in
 from splitbrain.harness.store.results import read_results
 
 

@@ -1,19 +1,22 @@
-"""Reads what earlier releases stored. Their messages are parsed only here.
+"""Brings the runs of earlier releases into today's format. Their messages are parsed only here.
 
-Version 0.1.0 wrote a fault's parameters without a fraction (5 for 5.0), gave the same time to all events in one
-microsecond, and recorded revisions of registers only. Up to 0.3.0, results had no findings (the structured form of
-what a check found), and no sentence that describes each fault (`StoredFault.text`).
-Up to 0.11.0, a run did not record where its final reads began.
+    up to    a run lacked
+    0.1.0    the fraction of a fault's parameters (5 for 5.0), nanoseconds, and the revisions of all but registers
+    0.3.0    findings, `StoredFault.text`, kills among the node events, and performed.json
+    0.4.0    `Results.failures`; early ones also `signature` (`harness.run.checks.migrations`) and `wrong_s`
+    0.9.0    `Results.settings`
+    0.11.0   `Results.design`, and the index of its first final read
+
+`read_results` applies `upgraded`. The other functions need the history, which only their callers read.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -25,16 +28,17 @@ from splitbrain.harness.definition.drivers.invariants import INVARIANTS, Invaria
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.store import files
 from splitbrain.harness.store.check_kinds import check_kind
-from splitbrain.harness.store.circumstance import Circumstance
 from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.store.fault_events import FaultJournal, event_id
-from splitbrain.harness.store.results import Results, StoredFault
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store.results import Results, StoredFault
 
 _CLOCK_SLACK_NS = 1_000  # timers are rounded to microseconds
 
 
 def upgraded(results: Results, run_dir: Path) -> Results:
-    """Add what the results of an earlier release lack for display: findings of invariants, and sentences for faults."""
+    """Add what old results lack: findings of invariants, and sentences for faults."""
     details = dict(results.details)
     if (check := results.checks.get("invariants")) is not None and check.lines and not check.findings:
         violation = violation_in(check.lines[0])
@@ -86,11 +90,13 @@ def anomaly_in(details: Mapping[str, Any]) -> str:
     return next(names, "")
 
 
-def node_failures(results: Results, ops: Sequence[Op]) -> list[Failure]:
-    """Reconstruct the failures inside the nodes, such as crashes, which releases up to 0.4.0 did not store.
+def failures_in(results: Results, ops: Sequence[Op]) -> list[Failure]:
+    """Return the stored failures; if the run lacks that list, reconstruct those inside the nodes, such as crashes.
 
     A failure whose time is unknown is placed at the end of the history.
     """
+    if results.failures is not msgspec.UNSET:
+        return list(results.failures)
     if not ops:
         return []
     end = ops[-1]
@@ -169,16 +175,6 @@ def deaths_of(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[tuple
         if fault.description.startswith("kill ") and fault.start_s is not None
         for node in names.intersection(fault.description.split())
     ]
-
-
-def circumstances_in(story: str) -> set[Circumstance]:
-    """Return the role in the timeline of a stale read that 0.7.0 has saved.
-
-    >>> [*map(str, circumstances_in("read k2 -> null (via n1, which did not lead)   <== violation"))]
-    ['follower']
-    """
-    roles = re.findall(r"(was the leader|still claimed to lead|did not lead)\) +<== violation", story)
-    return {Circumstance.FOLLOWER if role == "did not lead" else Circumstance.LEADER for role in roles}
 
 
 def guess_load_end_ns(ops: Sequence[Op], limit_ns: int, recovery_s: float) -> int:
