@@ -24,12 +24,13 @@ from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObs
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.checks import report
+from splitbrain.harness.run.checks.migrations import failures_in
 from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.events import Message, Trace
 from splitbrain.harness.store.failure import Failure
-from splitbrain.harness.store.migrations import failures_in, same_line
+from splitbrain.harness.store.migrations import same_line
 from splitbrain.harness.store.recorder import MemoryRecorder
 from splitbrain.harness.store.results import Results
 

@@ -7,19 +7,18 @@
     0.9.0    `Results.settings`
     0.11.0   `Results.design`, and the index of its first final read
 
-`read_results` applies `upgraded`. The other functions need the history, which only their callers read.
+`read_results` applies `upgrade`. The other functions need the history, which only their callers read.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import READS, Op
@@ -27,38 +26,28 @@ from splitbrain.checkers.verdict.words import BEFORE
 from splitbrain.harness.definition.drivers.invariants import INVARIANTS, InvariantViolation
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.store import files
-from splitbrain.harness.store.check_kinds import check_kind
-from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.store.fault_events import FaultJournal, event_id
-
-if TYPE_CHECKING:
-    from splitbrain.harness.store.results import Results, StoredFault
 
 _CLOCK_SLACK_NS = 1_000  # timers are rounded to microseconds
 
 
-def upgraded(results: Results, run_dir: Path) -> Results:
-    """Add what old results lack: findings of invariants, and sentences for faults."""
-    details = dict(results.details)
-    if (check := results.checks.get("invariants")) is not None and check.lines and not check.findings:
-        violation = violation_in(check.lines[0])
+def upgrade(results: dict[str, Any], run_dir: Path) -> None:
+    """Add to the valid content of results.json what it lacks: findings of invariants, and sentences for faults."""
+    check = results["checks"].get("invariants", {})
+    if check.get("lines") and not check.get("findings"):
+        violation = violation_in(check["lines"][0])
         if violation.invariant in INVARIANTS:
-            lines = [*violation.lines(), *check.lines[1:]]
-            details["invariants"] = {
-                "valid": check.valid,
-                "lines": lines,
-                "findings": [msgspec.to_builtins(violation)],
-            }
-    lacks_text = any(fault.start_s is not None and not fault.text for fault in results.fault_events)
+            check["lines"] = [*violation.lines(), *check["lines"][1:]]
+            check["findings"] = [msgspec.to_builtins(violation)]
+
+    faults = results["fault_events"]
+    lacks_text = any(fault["start_s"] is not None and not fault["text"] for fault in faults)
     texts = _fault_texts(run_dir) if lacks_text else {}
-    # An armed fault waits for a trigger, which old results name only in the description, after " on ".
-    faults = tuple(
-        replace(fault, trigger=fault.trigger or fault.description.partition(" on ")[2])
-        if fault.is_armed
-        else replace(fault, text=fault.text or texts.get(fault.id, fault.description))
-        for fault in results.fault_events
-    )
-    return replace(results, details=details, fault_events=faults)
+    for fault in faults:
+        if "set_off" in fault:  # it waits for a trigger, which old results name only in the description
+            fault["trigger"] = fault["trigger"] or fault["description"].partition(" on ")[2]
+        else:
+            fault["text"] = fault["text"] or texts.get(fault["id"], fault["description"])
 
 
 def violation_in(message: str) -> InvariantViolation:
@@ -88,30 +77,6 @@ def anomaly_in(details: Mapping[str, Any]) -> str:
         if line.startswith((f"{name}: ", f"{name} ("))
     )
     return next(names, "")
-
-
-def failures_in(results: Results, ops: Sequence[Op]) -> list[Failure]:
-    """Return the stored failures; if the run lacks that list, reconstruct those inside the nodes, such as crashes.
-
-    A failure whose time is unknown is placed at the end of the history.
-    """
-    if results.failures is not msgspec.UNSET:
-        return list(results.failures)
-    if not ops:
-        return []
-    end = ops[-1]
-    # `wrong_s` is the time of the earliest failure, rounded to a microsecond. Add one, so as not to fall before it.
-    time_ns = round(results.wrong_s * 1e9) + 1_000 if results.wrong_s else end.time_ns
-    failures = []
-    for name, check in results.checks.items():
-        # The first violated invariant, or else the name of the check.
-        what = next((INVARIANT + violation.invariant for violation in check.violations()), name)
-        if check_kind(name).is_inside_nodes and check.valid is False:
-            at_ns = end.time_ns if name == "recovery" else time_ns
-            failures.append(Failure(None, end.index, at_ns, what, check.anomaly, name))
-    if (harness := results.checks.get("harness")) and harness.anomaly:  # this check's anomaly is a crash
-        failures.append(Failure(None, end.index, time_ns, CRASH, harness.anomaly, "harness"))
-    return failures
 
 
 def _fault_texts(run_dir: Path) -> dict[str, str]:
@@ -164,17 +129,6 @@ def _is_equivalent(old: dict[str, Any], new: dict[str, Any]) -> bool:
 
 def _is_revisions_checker(checker: Any) -> bool:
     return isinstance(checker, dict) and checker.get("name") == "revisions"
-
-
-def deaths_of(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[tuple[str, int]]:
-    """Return each killed node with the time in microseconds; up to 0.3.0, kills were not among the node events."""
-    names = set(nodes)
-    return [
-        (node, int(fault.start_s * 1e6))
-        for fault in faults
-        if fault.description.startswith("kill ") and fault.start_s is not None
-        for node in names.intersection(fault.description.split())
-    ]
 
 
 def guess_load_end_ns(ops: Sequence[Op], limit_ns: int, recovery_s: float) -> int:

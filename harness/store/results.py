@@ -245,7 +245,9 @@ def read_results(run_dir: Path) -> Results:
         return results
     from splitbrain.harness.store import migrations  # noqa: PLC0415 - slow to load
 
-    return migrations.upgraded(results, run_dir)
+    document = msgspec.to_builtins(results)
+    migrations.upgrade(document, run_dir)
+    return msgspec.convert(document, Results)
 
 
 def find_results(run_dir: Path) -> Results | None:

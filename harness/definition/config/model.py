@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
+from typing import Any, Literal, Self, TypeAlias, cast
 
 import msgspec
 
@@ -16,9 +16,6 @@ from splitbrain.harness.definition.config.cluster_kinds import (
     ClusterKind,
     cluster_kind,
 )
-
-if TYPE_CHECKING:
-    from splitbrain.harness.definition.plan.model import Conventions
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 #: The default faults of an application: a system whose nodes have different roles; see docs/applications.md.
@@ -250,12 +247,6 @@ class Config(
         return self.subject_kind.has_workload and not self.cluster_kind.is_simulated
 
     @property
-    def conventions(self) -> Conventions | None:
-        """The rules that an optional part has for its own kind of system; None for any other system."""
-        conventions: Conventions | None = parts.of_name(self.system, "conventions")
-        return conventions
-
-    @property
     def cluster_kind(self) -> ClusterKind:
         """The capabilities of the chosen cluster."""
         kind = cluster_kind(self.cluster)
@@ -281,8 +272,8 @@ class Config(
         `exact`: it always does. `checked`: it nearly always does, and a failed run is repeated to confirm that.
         `statistical`: the run uses real time, so only the probability of a failure is the same.
         """
-        if conventions := self.conventions:
-            return conventions.repeatability(self)
+        if conventions := parts.of_name(self.system, "conventions"):
+            return cast("Repeatability", conventions.repeatability(self))
         kind = self.cluster_kind
         return "exact" if kind.is_deterministic else "checked" if kind.is_traced else "statistical"
 

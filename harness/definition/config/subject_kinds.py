@@ -1,6 +1,6 @@
 """The kinds of subject, that is, of thing under test, and their traits. Other code asks for a trait, never for a kind.
 
-How each kind is validated, planned and loaded is its `harness.search.subjects.settings.Setup`.
+How each kind is validated and planned is its `harness.search.subjects.settings.Setup`.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config.credentials.masking import mask_value
 from splitbrain.harness.definition.config.durations import in_unit_of
 from splitbrain.harness.definition.config.model import Config, ScenarioConfig, as_tuple
@@ -163,7 +164,7 @@ def mistakes(config: Config) -> Iterator[ConfigError]:
 def _values_to_check(config: Config) -> Iterator[tuple[Setting, Any]]:
     """Yield each value to which a row's rules apply."""
     values = msgspec.structs.asdict(config)
-    if conventions := config.conventions:
+    if conventions := parts.of_name(config.system, "conventions"):
         for name in conventions.unlimited_settings(config):
             del values[name]
     yield from ((SETTINGS[name], value) for name, value in values.items())

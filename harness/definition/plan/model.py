@@ -22,6 +22,7 @@ from typing import Any, Protocol
 import msgspec
 
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
+from splitbrain.harness import parts
 from splitbrain.harness.definition import drivers, migrations, workloads
 from splitbrain.harness.definition.config import Config, located, paths, validate
 from splitbrain.harness.definition.config.credentials.settings import concealed
@@ -168,6 +169,11 @@ class Conventions(Protocol):
         """Return None to have them drawn as usual."""
 
 
+def _conventions_of(config: Config) -> Conventions | None:
+    conventions: Conventions | None = parts.of_name(config.system, "conventions")
+    return conventions
+
+
 def draw(config: Config, seed: int | None = None) -> Plan:
     """Generate a plan from a configuration, making the random choices of operations and faults.
 
@@ -188,7 +194,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     nodes = node_names(config)
     _require_nodes_of_options(config, nodes)
     profile = profile_of(config)
-    if conventions := config.conventions:
+    if conventions := _conventions_of(config):
         nodes = conventions.node_names(config)
         network = conventions.network(config)
     elif config.depth == "whole":
@@ -363,7 +369,7 @@ def has_several_roles(config: Config, nodes: Sequence[str] = ()) -> bool:
 
 def profile_of(config: Config, nodes: Sequence[str] = ()) -> SystemProfile:
     """Return the profile by which a system is tested, with the reason."""
-    if conventions := config.conventions:
+    if conventions := _conventions_of(config):
         return conventions.PROFILE
     service = _service_of(config)
     if service is not None and (service.declares_profile or has_several_roles(config, nodes)):

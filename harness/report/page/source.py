@@ -41,11 +41,11 @@ from splitbrain.harness.report.page.operations import (
 )
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.excerpt import Excerpt
+from splitbrain.harness.run.checks.migrations import deaths_of
 from splitbrain.harness.store import files, inevitability, node_logs
 from splitbrain.harness.store.events import Message, Trace
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.inevitability import Inevitability
-from splitbrain.harness.store.migrations import deaths_of
 from splitbrain.harness.store.results import Results, StoredCheck, StoredFault, find_results
 from splitbrain.harness.store.stall import Outage
 

@@ -1,20 +1,26 @@
-"""The signature of a stored run, also of one from a release that stored no signatures."""
+"""Derives what the results of earlier releases lack: the signature, the failures, and the kills of nodes."""
 
 from __future__ import annotations
 
 import contextlib
 import json
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+import msgspec
+
 from splitbrain.checkers import model_by_name, read_history
+from splitbrain.checkers.history import Op
 from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.linearizable import check_model
 from splitbrain.harness.run.checks.signature import normalize, signature
 from splitbrain.harness.store import files
+from splitbrain.harness.store.check_kinds import check_kind
+from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.store.migrations import anomaly_in, violation_in
-from splitbrain.harness.store.results import read_results
+from splitbrain.harness.store.results import Results, StoredFault, read_results
 
 
 def signature_of(run_dir: Path) -> str:
@@ -37,7 +43,8 @@ def signature_of(run_dir: Path) -> str:
         if check.valid == "invalid" and (anomaly := anomaly_in(check.details)):
             check.details["anomaly"] = anomaly
     if (invariants := checks.get("invariants")) is not None and invariants.lines:
-        invariants.details["anomaly"] = normalize(violation_in(invariants.lines[0]).invariant)
+        violations = results.checks["invariants"].violations() or [violation_in(invariants.lines[0])]
+        invariants.details["anomaly"] = normalize(violations[0].invariant)
     linearizable = checks.get("linearizable")
     if linearizable is not None and linearizable.valid == "invalid":
         # With a user's model or a damaged file the violation stays unclassified.
@@ -54,3 +61,38 @@ def signature_of(run_dir: Path) -> str:
             if rechecked.valid == "invalid":
                 checks["linearizable"] = rechecked
     return signature(list(checks.values()), results.system)
+
+
+def failures_in(results: Results, ops: Sequence[Op]) -> list[Failure]:
+    """Return the stored failures; if the run lacks that list, reconstruct those inside the nodes, such as crashes.
+
+    A failure whose time is unknown is placed at the end of the history.
+    """
+    if results.failures is not msgspec.UNSET:
+        return list(results.failures)
+    if not ops:
+        return []
+    end = ops[-1]
+    # `wrong_s` is the time of the earliest failure, rounded to a microsecond. Add one, so as not to fall before it.
+    time_ns = round(results.wrong_s * 1e9) + 1_000 if results.wrong_s else end.time_ns
+    failures = []
+    for name, check in results.checks.items():
+        # The first violated invariant, or else the name of the check.
+        what = next((INVARIANT + violation.invariant for violation in check.violations()), name)
+        if check_kind(name).is_inside_nodes and check.valid is False:
+            at_ns = end.time_ns if name == "recovery" else time_ns
+            failures.append(Failure(None, end.index, at_ns, what, check.anomaly, name))
+    if (harness := results.checks.get("harness")) and harness.anomaly:  # this check's anomaly is a crash
+        failures.append(Failure(None, end.index, time_ns, CRASH, harness.anomaly, "harness"))
+    return failures
+
+
+def deaths_of(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[tuple[str, int]]:
+    """Return each killed node with the time in microseconds; up to 0.3.0, kills were not among the node events."""
+    names = set(nodes)
+    return [
+        (node, int(fault.start_s * 1e6))
+        for fault in faults
+        if fault.description.startswith("kill ") and fault.start_s is not None
+        for node in names.intersection(fault.description.split())
+    ]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.search.migrations import is_renamed
 from splitbrain.harness.search.nightly.acceptance import Acceptance, entry_of, losses_behind
 from splitbrain.harness.search.nightly.findings import Finding
+from splitbrain.harness.search.nightly.migrations import is_renamed
 from splitbrain.harness.search.nightly.recheck import Recheck
 from splitbrain.harness.search.nightly.settings import Settings
 from splitbrain.harness.search.subjects.base import Result

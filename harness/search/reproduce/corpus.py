@@ -61,6 +61,7 @@ from splitbrain.harness.store.files import (
     STORY,
     write_atomically,
 )
+from splitbrain.harness.store.own_files import without_own_files
 
 VERSION = 2  # see `harness.search.migrations`
 NAME_CHARS = 40  # of the signature in a folder's name
@@ -477,7 +478,8 @@ def _read_record_file(file: Path) -> FailureRecord:
         raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
-    return migrations.failure_record(failure)
+    failure = replace(failure, programs=without_own_files(failure.programs))
+    return failure if failure.evidence.clean else failure.reopened()  # nothing is fixed without a trial
 
 
 def directories(folder: Path) -> list[Path]:

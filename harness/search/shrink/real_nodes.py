@@ -24,6 +24,7 @@ from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.checks.failures import STORED_CONFIGURATIONS_MAX, violations_of
+from splitbrain.harness.run.checks.migrations import failures_in
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import rerun
 from splitbrain.harness.search.shrink import counterexample, cut, edits
@@ -32,7 +33,6 @@ from splitbrain.harness.search.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.seeds import MAX_SEED
 from splitbrain.harness.store import files, node_events
 from splitbrain.harness.store.failure import Failure
-from splitbrain.harness.store.migrations import failures_in
 from splitbrain.harness.store.performed import read_performance
 from splitbrain.harness.store.results import Results
 from splitbrain.nemesis.plan.faults import Hold

@@ -20,15 +20,20 @@ import time
 import msgspec
 
 from splitbrain.checkers.validity import Validity
+from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import DisagreementError
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Subject, Task, error_result
-from splitbrain.harness.search.subjects.settings import setup_of
 
 
 def subject_of(config: Config) -> Subject:
-    """Return the subject that a configuration describes."""
-    return setup_of(config).subject()
+    """Return the subject that a configuration describes. Each kind is imported on demand, for a quick start."""
+    if config.subject_kind.has_workload:
+        from splitbrain.harness.search.subjects.cluster import ClusterSubject  # noqa: PLC0415
+
+        return ClusterSubject()
+    subject: Subject = parts.load("setup of async tests").setup_of(config).subject()
+    return subject
 
 
 def run_task(task: Task) -> Result:

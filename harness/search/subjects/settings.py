@@ -18,7 +18,6 @@ from splitbrain.harness.definition.config.resolve import Resolved, resolve
 
 if TYPE_CHECKING:
     from splitbrain.harness.definition.plan import Plan
-    from splitbrain.harness.search.subjects.base import Subject
 
 
 SWEEP_SEEDS = 100
@@ -58,12 +57,6 @@ class Setup:
 
         pinned = ("rate_hz",) if layout_of(self.config).is_application else ()
         return command_of(self.config, seed, pinned=pinned, fault_plan=fault_plan)
-
-    def subject(self) -> Subject:
-        """Load the thing under test."""
-        from splitbrain.harness.search.subjects.cluster import ClusterSubject  # noqa: PLC0415 - see the module
-
-        return ClusterSubject()
 
 
 def setup_of(config: Config) -> Setup:

@@ -80,7 +80,9 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def prepared(self) -> Prepared:
         """The sweep's settings, as they were fitted when it began."""
         if self.stated is not None:
-            return Prepared(self.config, self.stated, "search", fit=self.fit or Fit())
+            return Prepared(
+                self.config, self.stated, "search", fit=self.fit or migrations.fit_of(self.config)
+            )
         return Prepared(self.config, self.explicit, "swarm" if self.swarm else "none", fit=self.fit or Fit())
 
 
@@ -162,7 +164,6 @@ def resume(path: Path) -> ResultsFile:
         lines = complete_lines.splitlines()
         header = msgspec.json.decode(sweep_header(lines[0] if lines else b""), type=Header)
         header = msgspec.structs.replace(header, config=paths.located(header.config, path))
-        header = migrations.with_fit(header)
         done = migrations.sweep_results(
             [msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system
         )

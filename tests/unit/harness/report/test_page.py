@@ -17,8 +17,8 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.report import page
 from splitbrain.harness.report.archive.packing import pack
 from splitbrain.harness.report.page import charts, evidence, nodes, operations
+from splitbrain.harness.run.checks.migrations import deaths_of
 from splitbrain.harness.search.subjects.single_run import run
-from splitbrain.harness.store.migrations import deaths_of
 from splitbrain.harness.store.results import StoredCheck, StoredFault
 from tests.support import etcd_reports
 from tests.tiers import failing_plan

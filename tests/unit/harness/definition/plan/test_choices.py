@@ -8,7 +8,6 @@ from msgspec.structs import asdict, replace
 import splitbrain
 from splitbrain.harness.definition.choices import GIVEN, IMPLIED, Choices
 from splitbrain.harness.definition.config import Config, changed_settings
-from splitbrain.harness.search.migrations import with_fit
 from splitbrain.harness.search.nightly import plain_text, reports, schedule
 from splitbrain.harness.search.nightly.findings import Night, SuiteCampaign
 from splitbrain.harness.search.nightly.settings import Suite
@@ -86,7 +85,7 @@ def test_a_stored_run_has_its_reasons(tmp_path):
 
 
 def test_a_sweep_of_an_earlier_release_keeps_its_lowered_rate():
-    resumed = with_fit(replace(Header.of(sweep_of("Slow"), 0, 9, None), fit=None)).prepared
+    resumed = replace(Header.of(sweep_of("Slow"), 0, 9, None), fit=None).prepared
     assert max(resumed.config_of(seed).rate_hz for seed in range(9)) == 8
 
 

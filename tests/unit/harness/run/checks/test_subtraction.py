@@ -14,7 +14,7 @@ from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.failures import failures_of
 from splitbrain.harness.run.checks.linearizable import check_model
 from splitbrain.harness.run.checks.workload import check_with
-from splitbrain.harness.search.migrations import is_renamed
+from splitbrain.harness.search.nightly.migrations import is_renamed
 from splitbrain.harness.search.reproduce.corpus import FailureRecord
 from splitbrain.harness.search.subjects.base import Result, result_of
 from splitbrain.harness.search.subjects.circumstances import with_circumstances
