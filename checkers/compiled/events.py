@@ -3,7 +3,7 @@
 A value is one integer, its *code*. The two lowest bits are a tag for the rest:
 
     0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code;
-        from `FIRST_MAP` on, the number of a map that a scanner has read;
+        from `FIRST_MAP` on, the number of a map that a scanner has read, or of a list that is an event's key;
         below 0, the number of a fraction that a scanner has read, or with the bit 4 that of a huge integer
     1   an integer
     2   the number of a string in `EventTable.texts`
@@ -157,7 +157,8 @@ class EventTable:
     _numbers: Any  # the fractions and huge integers
     _number_codes: Any  # a dict from each of `_numbers` to its code
     _sequences: Numbering  # interns sequences as pairs of a prefix (-1 if empty) and one more code
-    _map_entries: Vector  # by a map's number, the list of its keys and values as they were first read
+    # By a map's number, the list of its keys and values as they were first read. For a key that is a list, minus that.
+    _map_entries: Vector
     _maps_end: int  # the cells before this offset may belong to a map
 
     def __init__(self) -> None:
@@ -172,7 +173,7 @@ class EventTable:
         self._sequences, self._map_entries, self._maps_end = Numbering(), Vector(), 0
 
     def variant(self, label: Column, key: Column, value: Column) -> EventTable:
-        """Return a table with these three columns replaced. It shares the rest, so no maps may be added to it."""
+        """Return a table with these three columns replaced. It shares the rest, so nothing may be scanned into it."""
         other: EventTable = EventTable()
         other.index, other.time, other.process, other.revision = (
             self.index,
@@ -181,7 +182,11 @@ class EventTable:
             self.revision,
         )
         other.cells, other.texts, other.words = self.cells, self.texts, self.words
-        other._numbers, other._map_entries = self._numbers, self._map_entries
+        other._numbers, other._map_entries, other._sequences = (
+            self._numbers,
+            self._map_entries,
+            self._sequences,
+        )
         other.label.adopt(label)
         other.key.adopt(key)
         other.value.adopt(value)
@@ -354,6 +359,16 @@ class EventTable:
             self._maps_end = self.cells.size
         return FIRST_MAP + 4 * number
 
+    def number_keys(self) -> None:
+        """Give the keys that are lists codes like those of maps, so that keys are equal iff their codes are."""
+        for place in range(self.key.size):
+            key = self.key.items[place]
+            if key & 3 == LIST and self._is_whole(key):
+                number = self._sequences.number(-2, self.identity(key)) + 1  # no sequence has the prefix -2
+                self._map_entries.reserve(number + 1)
+                self._map_entries.items[number] = -key
+                self.key.items[place] = FIRST_MAP + 4 * number
+
     def identity(self, code: int) -> int:
         """Return a number that two values share iff they are equal: the code itself, except for a list."""
         if code & 3 != LIST:
@@ -394,8 +409,9 @@ class EventTable:
                 elements.append(self.decode_value(self.element(code, n)))
             return elements
         if code >= FIRST_MAP:
-            entries: Any = self.decode_value(self._map_entries.items[(code - FIRST_MAP) >> 2])
-            return dict(zip(entries[::2], entries[1::2], strict=True))
+            code = self._map_entries.items[(code - FIRST_MAP) >> 2]
+            entries: Any = self.decode_value(max(code, -code))
+            return entries if code < 0 else dict(zip(entries[::2], entries[1::2], strict=True))
         if code < 0:
             return self._numbers[-1 - (code >> 3)]
         return None if code == NIL else code == TRUE
@@ -495,7 +511,7 @@ class EventTable:
     def late_null_read(self, is_filled_at_first: bool) -> int:
         """Return 1 if a read of null began after its key was known to hold a value, else 0.
 
-        Return -1 if the columns cannot tell, for example because a key is a list. `is_filled_at_first` says that
+        Return -1 if the columns cannot tell, for example because a key has no code. `is_filled_at_first` says that
         every key has an initial value.
         """
         read, get = self.words.number_of("read"), self.words.number_of("get")
@@ -538,6 +554,32 @@ class EventTable:
             elif completed_at.items[client] > 0 and times[completed_at.items[client] - 1] == times[place]:
                 return True
         return False
+
+
+def is_json(value: Any, depth: int) -> bool:
+    """Whether JSON preserves a value that has at most `depth` lists and maps around each of its parts.
+
+    >>> [is_json(value, 2) for value in ([1, {"a": 1.5}], {1: 2}, float("nan"), b"", (), [[[]]])]
+    [True, False, False, False, False, False]
+    """
+    kind: Any = type(value)
+    if kind is str or kind is int or value is None or kind is bool:
+        return True
+    if kind is float:
+        return bool(value - value == 0)  # JSON has no NaN, and no infinity
+    member: Any
+    if kind is dict and depth > 0:
+        name: Any
+        for name, member in value.items():
+            if type(name) is not str or not is_json(member, depth - 1):
+                return False
+        return True
+    if kind is list and depth > 0:
+        for member in value:
+            if not is_json(member, depth - 1):
+                return False
+        return True
+    return False
 
 
 use_compiled(globals())

@@ -43,6 +43,7 @@ NO_INTEGER = -((1 << 63) - 1)
 #: Up to this value, one more digit can be appended without overflowing 64 bits.
 _LAST_BEFORE_OVERFLOW = 9 * 10**17
 _DIGITS_MAX, _EXPONENT_DIGITS_MAX = 40, 2
+_STRINGS_KEPT = 1 << 16  # with more distinct ones, few repeat
 
 
 def _byte_classes(is_edn: bool, is_multiline: bool) -> Any:
@@ -77,8 +78,8 @@ class Lexer:
     _classes: Bytes  # for each byte value, its class bits
     _parse_string: Any
     _parse_number: Any
-    _numerals: TextTable  # the literals that `_parse_number` has seen
-    _numeral_codes: Vector  # the code of each of `_numerals`
+    _literals: TextTable  # those that `_parse_number` has seen, and the first that `_parse_string` has
+    _literal_codes: Vector  # the code of each of `_literals`
     _tag: Bytes  # the EDN tag that may precede an event's map
     _stack: Vector  # the elements of the lists and maps that are open
 
@@ -90,7 +91,7 @@ class Lexer:
         self._classes = _byte_classes(is_edn, is_multiline)
         self._parse_string = parse_string
         self._parse_number = parse_number
-        self._numerals, self._numeral_codes = TextTable(()), Vector()
+        self._literals, self._literal_codes = TextTable(()), Vector()
         self._tag = b"#jepsen.history.Op"
         self._stack = Vector()
 
@@ -282,12 +283,12 @@ class Lexer:
         self.at = start
         if not self._skim_number():
             return OPAQUE
-        numeral = self._numerals.number(self.data, start, self.at)
-        if numeral == self._numeral_codes.size:
-            self._numeral_codes.append(
-                self.table.number_code(self._parse_number(self._numerals.decode(numeral)))
+        numeral = self._literals.number(self.data, start, self.at)
+        if numeral == self._literal_codes.size:
+            self._literal_codes.append(
+                self.table.number_code(self._parse_number(self._literals.decode(numeral)))
             )
-        return self._numeral_codes.items[numeral]
+        return self._literal_codes.items[numeral]
 
     def _string_by_callback(self, start: int) -> int:
         """Return the code of a string with escapes or non-ASCII bytes, whose text begins at `start`."""
@@ -297,7 +298,17 @@ class Lexer:
         if at >= len(self.data):
             return OPAQUE
         self.at = at + 1
-        return 4 * self.table.texts.number_of(self._parse_string(bytes(self.data[start - 1 : at + 1]))) + TEXT
+        literal = -1
+        if self._literal_codes.size < _STRINGS_KEPT:
+            literal = self._literals.number(self.data, start - 1, self.at)
+            if literal < self._literal_codes.size:
+                return self._literal_codes.items[literal]
+        code = (
+            4 * self.table.texts.number_of(self._parse_string(bytes(self.data[start - 1 : self.at]))) + TEXT
+        )
+        if literal >= 0:
+            self._literal_codes.append(code)
+        return code
 
     def _read_list(self, closer: int, depth: int) -> int:
         """Read a list, or the keys and values of a map as one."""

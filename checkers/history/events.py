@@ -39,6 +39,7 @@ class Events(Sequence[Op]):
     """
 
     def __init__(self, table: EventTable, encoded: dict[int, Op], decoded: list[Op] | None = None) -> None:
+        table.number_keys()
         self.table = table
         self.encoded = encoded
         self._decoded = decoded

@@ -54,7 +54,7 @@ SPELLINGS: Mapping[str, str] = {
 _SYNONYMS = {
     **{name: (usual,) for name, usual in SPELLINGS.items()},
     **dict.fromkeys(("poll", "take"), ("dequeue",)),
-    "get": ("read",),
+    "get": ("read", "dequeue"),
     "read": ("get",),
     "put": ("write", "enqueue"),
     "set": ("write",),

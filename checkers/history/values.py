@@ -20,12 +20,10 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from functools import lru_cache
-from itertools import chain
-from math import isfinite
 from typing import Any
 
 import msgspec
@@ -189,29 +187,6 @@ def freeze(value: Any) -> Hashable:
     raise TypeError(
         f"a value of type {kind.__name__} is not a JSON value: use numbers, strings, lists, objects"
     )
-
-
-_JSON_SCALARS = frozenset({type(None), bool, int, float, str})
-
-
-def are_json(values: Iterable[Any]) -> bool:
-    """Whether JSON preserves all these values. It has no NaN, and no infinity.
-
-    >>> are_json([1, [None, {"a": 1.5}]]), are_json([[{1: 2}]]), are_json([TRUE]), are_json([frozenset()])
-    (True, False, False, False)
-    """
-    level = list(values)
-    while True:
-        types = set(map(type, level))
-        if float in types and not all(isfinite(value) for value in level if type(value) is float):
-            return False
-        if types <= _JSON_SCALARS:
-            return True
-        maps = [value for value in level if type(value) is dict]
-        if not types <= _JSON_SCALARS | {list, dict} or set(map(type, chain.from_iterable(maps))) - {str}:
-            return False
-        lists = (value for value in level if type(value) is list)
-        level = list(chain(*map(dict.values, maps), chain.from_iterable(lists)))
 
 
 def same(one: Any, other: Any) -> bool:

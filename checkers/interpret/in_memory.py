@@ -20,10 +20,12 @@ from typing import IO, Any, TypeAlias
 
 import msgspec
 
+from splitbrain.checkers.compiled.events import is_json
+from splitbrain.checkers.formats.nesting import DEPTH_MAX
 from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.history.events import in_columns
-from splitbrain.checkers.history.values import are_json, freeze, number, show
+from splitbrain.checkers.history.values import freeze, number, show
 from splitbrain.checkers.interpret.clients import may_be_client, number_clients
 from splitbrain.checkers.interpret.conventions import apply_conventions, fill_in_omissions
 from splitbrain.checkers.interpret.files import convert_texts, parse_history
@@ -128,7 +130,9 @@ def _of_file(file: Any, fields: Fields, order: str, convert: str | Callable[[Any
 
 def _of_dicts(lines: Sequence[Mapping[str, Any]], fields: Fields, order: str) -> History:
     """Encode the dicts as JSON, and read that (rule 1)."""
-    if are_json(lines):  # msgspec is fast, but would change other values, such as NaN and bytes
+    if is_json(
+        list(lines), DEPTH_MAX
+    ):  # msgspec is fast, but would change other values, such as NaN and bytes
         try:
             data = msgspec.json.encode(lines)
         except (ValueError, OverflowError):  # a lone surrogate, or too many digits

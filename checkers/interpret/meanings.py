@@ -13,7 +13,7 @@ from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.synonyms import LOOKUPS, REMOVALS
 from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.statement_tags import usual_name
-from splitbrain.checkers.interpret.words import VALUE_STORING, rules_out
+from splitbrain.checkers.interpret.words import CONSTRAINED, VALUE_STORING, rules_out
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 
 #: The words of these assumptions in `NAMED_ASSUMPTIONS`.
@@ -32,7 +32,8 @@ def declared_meaning(f: str, error: str, mapping: FieldMapping) -> str | None:
     if error.startswith(RECORDER_ERROR):  # not an answer of the system
         return None
     for meaning, pattern in mapping.errors:
-        if f not in OPERATIONS_BY_MEANING[meaning]:
+        is_constrained = meaning == "mismatch" and pattern != ANY_ERROR and f in CONSTRAINED
+        if f not in OPERATIONS_BY_MEANING[meaning] and not is_constrained:
             continue
         if not rules_out(meaning, error) if pattern == ANY_ERROR else matches_pattern(error, pattern):
             return meaning

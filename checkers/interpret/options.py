@@ -117,7 +117,16 @@ class FieldMapping(msgspec.Struct, frozen=True, dict=True):
             elif role in ERROR_ROLES and rest:
                 errors.append((role, rest))
             else:
-                sources.append(_parse_source(text, role, rest))
+                new = _parse_source(text, role, rest)
+                for place, old in enumerate(sources):
+                    if (old.role, old.path) == (
+                        new.role,
+                        new.path,
+                    ):  # the answers to several questions add up
+                        sources[place] = msgspec.structs.replace(new, words={**old.words, **new.words})
+                        break
+                else:
+                    sources.append(new)
         sentinels = self.sentinels | {text for role, text in errors if role == "absent"}
         return FieldMapping(tuple(sources), frozenset(ignored), self.terms, tuple(errors), sentinels)
 

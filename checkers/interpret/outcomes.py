@@ -6,6 +6,7 @@
     get, error: "key not found"          absent: a read of null
     cas, swapped: false                  mismatch: it found another value
     get, error: "E17"                    a question, since that may mean an absent key
+    put, error: "duplicate key"          a question, since that may mean a rejection
     put, ok: false                       a question, since it may have timed out
 
 Go's ``omitempty`` leaves out false. So a flag that is missing is false, if other such operations have it.
@@ -26,7 +27,14 @@ from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
 from splitbrain.checkers.interpret.names import role_of, spelling, word
 from splitbrain.checkers.interpret.options import MEANINGS, FieldMapping, Source
 from splitbrain.checkers.interpret.questions import Questions
-from splitbrain.checkers.interpret.words import CONDITIONAL, is_observing, outcome_of, rules_out
+from splitbrain.checkers.interpret.words import (
+    CONDITIONAL,
+    CONSTRAINED,
+    hints_at,
+    is_observing,
+    outcome_of,
+    rules_out,
+)
 
 #: A word that says only that the operation did not succeed. Its error may say more.
 _UNSURE = "unsure"
@@ -140,7 +148,8 @@ class Outcomes:
                 f"{source.path}={word(cell)}",
                 f"{where} has the {source.path} {show(freeze(cell), 40)}, which is not a known outcome: give "
                 f"{field_options([f'outcome={source.path}:{word(cell)}=info'])} if the operation may have taken "
-                "effect, or ok, fail, mismatch or absent in place of info",
+                f"effect, {field_options([f'outcome={source.path}:{word(cell)}=fail'])} if it had none, or ok, "
+                "mismatch or absent in place of fail",
             )
         return meaning or "info", cell
 
@@ -149,11 +158,12 @@ class Outcomes:
         named = declared_meaning(f, error, self._mapping) or outcome_of(error)
         if named in ("absent", "mismatch"):
             return named
-        meaning = "mismatch" if f == "cas" else "absent"
+        is_conditional = f == "cas" or (f in CONSTRAINED and hints_at("mismatch", error))
+        meaning = "mismatch" if is_conditional else "absent"
         if rules_out(meaning, error) or REASONS in self._mapping.ignored:
             return "info"
-        if f in LOOKUPS or f == "cas":
-            description = "the value was not the expected one" if f == "cas" else "there was no value"
+        if f in LOOKUPS or is_conditional:
+            description = "the value was not the expected one" if is_conditional else "there was no value"
             topic = f"{meaning}={re.sub('[0-9]+', '0', error)}"
             if self._questions.is_new(topic):
                 self._questions.ask(

@@ -24,13 +24,13 @@ from splitbrain.checkers.interpret.responses import REFUSED_BY_FALSE
 from splitbrain.checkers.interpret.shorthands import Shorthands
 from splitbrain.checkers.interpret.words import OPERATIONS, STORING, is_creating
 
-_REQUIRED = ("process", "type", "f")
+REQUIRED = ("process", "type", "f")
 
 
 def layout_of(paths: Sequence[str], mapping: FieldMapping) -> Layout:
     """Return the layout of events that have these fields, beside a process, a type and an f."""
     given = {source.role for source in mapping.sources}
-    required = [path for path in _REQUIRED if path not in given]
+    required = [path for path in REQUIRED if path not in given]
     return Layout(dict.fromkeys((*required, *paths)), mapping, Questions(""), has_invocations=True)
 
 
@@ -40,7 +40,7 @@ def plain_event(layout: Layout, cells: Cells, place: int) -> Op | None:
     index, revision, error, node = (row.get(role) for role in ("index", "revision", "error", "node"))
     if not layout.roles() <= EVENT_ROLES or not {type(index), type(revision)} <= {int, type(None)}:
         return None
-    if layout.questions.are_open or None in map(row.get, _REQUIRED) or word(row["type"]) not in TYPES:
+    if layout.questions.are_open or None in map(row.get, REQUIRED) or word(row["type"]) not in TYPES:
         return None
     return Op(
         index=place if index is None else index,

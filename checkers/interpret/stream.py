@@ -6,32 +6,41 @@ for lines out of order, keys in values, and events that are not plain (`checkers
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Literal
 
 import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats import jsonl, nesting
-from splitbrain.checkers.history import READS, WRITES, AmbiguousHistoryError, HistoryError, Op
+from splitbrain.checkers.history import READS, WRITES, AmbiguousHistoryError, HistoryError, Op, OpType
 from splitbrain.checkers.history.assumptions import Assumption, field_options, on_annotation
 from splitbrain.checkers.history.values import number as parse_number
 from splitbrain.checkers.history.values import same
-from splitbrain.checkers.interpret.clients import may_be_client
+from splitbrain.checkers.interpret.clients import may_be_client, process_of
 from splitbrain.checkers.interpret.layout import FIELDS_MAX, Cells, Layout, cells_of
-from splitbrain.checkers.interpret.names import word
+from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, is_parameter, role_of, word
 from splitbrain.checkers.interpret.options import FieldMapping
-from splitbrain.checkers.interpret.plain_events import layout_of, needs_rules, plain_event
+from splitbrain.checkers.interpret.plain_events import REQUIRED, layout_of, needs_rules, plain_event
 from splitbrain.checkers.interpret.times import NoTimeError, moments
 from splitbrain.checkers.interpret.words import OPERATIONS, is_outcome_word
 
 _OFFLINE = "check the history without --online"
-
-
-class _Line(jsonl.Line, frozen=True, gc=False, forbid_unknown_fields=True):
-    """A line with only splitbrain's own fields."""
-
-
-_decode_line = msgspec.json.Decoder(_Line, float_hook=parse_number).decode
+#: The roles of a plain event, with the types that `plain_event` leaves as they are.
+_TYPES: dict[str, Any] = {
+    "process": int | str,
+    "type": OpType,
+    "f": str,
+    "key": Any,
+    "value": Any,
+    "error": str | None,
+    "node": str | None,
+    "revision": int | None,
+    "final": bool | None,
+    "index": int | None,
+    "time": Any,
+}
 
 
 class LineReader:
@@ -49,6 +58,10 @@ class LineReader:
         #: The fields that are ignored so far. An unknown one has its value, which all lines must have.
         self._annotations: dict[str, None] = {}
         self._constants: dict[str, Any] | None = None
+        #: By name, whether a field of the clients' lines was ever other than null.
+        self._filled: dict[str, bool] = {}
+        self._decoder: Callable[[bytes], Any] | None = None
+        self._has_time_ns = False
         self._numbers: dict[int | str, int] = {}  # of the clients that have names: -1, -2, ...
         self._last_index: int | None = None
         self._last_time: Any = None
@@ -89,29 +102,70 @@ class LineReader:
             raise self._ambiguity(number, f"has a {op.f} whose meaning may depend on other lines")
         return op, has_time
 
-    def _decode_usual(self, line: bytes) -> tuple[Op, bool, bool, None] | None:
-        """Decode a line as splitbrain writes it; None for any other."""
-        if (
-            self.mapping.sources
-            or self._constants
-            or not self.mapping.ignored.isdisjoint(_Line.__struct_fields__)
-        ):
-            return None
+    def _decode_usual(self, line: bytes) -> tuple[Op, bool, bool, Any] | None:
+        """Return what `_decode` would, for a line whose fields were all seen before; None for any other."""
         try:
-            one = _decode_line(line)
+            one = self._decoder and self._decoder(line)
         except jsonl.UNREADABLE:
             return None
-        if type(one.process) is not int or not one.f.isalpha():
+        if not one or not one.f.isalpha() or not (one.node is None or one.node.isalnum()):
             return None
-        self._constants = {}
-        index = self.count if one.index is None else one.index
-        rest = one.key, one.value, one.error, one.node, one.revision, one.final
-        op = Op(index, one.time_ns or 0, one.process, one.type, one.f, *rest)
-        return op, one.index is not None, one.time_ns is not None, None
+        process, index, time, error = one.process, one.index, one.time, one.error
+        has_time = self._has_time_ns and type(time) is int
+        op = Op(
+            self.count if index is None else index, time if has_time else 0,
+            process if type(process) is int else process_of(process), one.type, one.f, one.key, one.value,
+            error and error.removeprefix(":"), one.node, one.revision, one.final is True,
+        )  # fmt: skip
+        return op, index is not None, has_time, None if has_time else time
+
+    def _learn(self, record: dict[str, Any]) -> None:
+        """Let `_decode_usual` take the fields of a record too, if each has one role, or needs no further look."""
+        filled = self._filled | {
+            name: cell is not None or self._filled.get(name, False) for name, cell in record.items()
+        }
+        if filled == self._filled or len(filled) > FIELDS_MAX:
+            return
+        self._filled = filled
+        names = {field_of(name): name for name in filled}
+        layout = layout_of([path for path in names if path not in self.mapping.ignored], self.mapping)
+        sources = [source for role in _TYPES for source in layout.sources(role)]
+        renamed = {source.role: names[source.path] for source in sources if source.path in names}
+        taken = set(renamed.values())
+        if len(names) < len(filled) or len(taken) < len(sources):
+            return
+        if layout.questions.are_open or any(
+            one.words or one.path in (*REQUESTS, *RESPONSES) for one in sources
+        ):
+            return
+        fields: list[Any] = [
+            (role, _TYPES[role]) if role in REQUIRED else (role, _TYPES[role], None) for role in renamed
+        ]
+        constants = self._constants or {}
+        for path, name in names.items():
+            if name not in taken:
+                renamed[other := f"other{len(fields)}"] = name
+                is_known = path in self.mapping.ignored or (
+                    path in self._annotations and role_of(path) != "time"
+                )
+                fields.append(
+                    (other, Literal[constants[path]])
+                    if path in constants
+                    else (other, Any if is_known else None, None)
+                )
+        if all(type(constant) is str and path in names for path, constant in constants.items()):
+            absent = dict.fromkeys(_TYPES.keys() - renamed.keys())
+            with suppress(ValueError):  # a name needs escapes
+                struct = msgspec.defstruct(
+                    "Line", fields, namespace=absent, rename=renamed, kw_only=True, forbid_unknown_fields=True
+                )
+                self._decoder = msgspec.json.Decoder(struct, float_hook=parse_number).decode
+                self._has_time_ns = layout.has("time") and layout.path("time") == "time_ns"
 
     def _decode(self, number: int, line: bytes) -> tuple[Op, bool, bool, Any]:
         """Return the event, whether it has an index and a ``time_ns``, and its time in any other field."""
-        cells = cells_of(jsonl.object_on(line, number, self.source), self.mapping)
+        record = jsonl.object_on(line, number, self.source)
+        cells = cells_of(record, self.mapping)
         is_answer = cells.get("type") == "ok" and word(cells.get("f")) in READS and cells.get("value") is None
         if is_answer and "result" not in self.mapping.paths and not is_outcome_word(cells.get("result")):
             cells["value"] = cells.pop("result", None)
@@ -126,6 +180,7 @@ class LineReader:
             raise self._ambiguity(number, "is no event with only splitbrain's own fields")
         if type(op.process) is int or may_be_client(op):
             self._check_other_fields(layout, cells, number)
+            self._learn(record)
         row = layout.row(cells, number)
         time, has_index = row.get("time"), row.get("index") is not None
         if type(time) is int and layout.path("time") == "time_ns":
@@ -133,7 +188,7 @@ class LineReader:
         return op, has_index, False, time
 
     def _check_other_fields(self, layout: Layout, cells: Cells, number: int) -> None:
-        """Reject an unknown field that is not the same on every line, and remember those that are ignored."""
+        """Reject an unknown field as `checkers.interpret.unknown_fields` would, and remember those that are ignored."""
         if len(self._annotations) < FIELDS_MAX:
             self._annotations |= dict.fromkeys((*layout.annotations, *layout.unknown))
         if self.has_header:
@@ -142,7 +197,7 @@ class LineReader:
         if self._constants is None:
             self._constants = unknown
         for path in {*unknown, *self._constants}:
-            if not same(unknown.get(path), self._constants.get(path)):
+            if is_parameter(path) or not same(unknown.get(path), self._constants.get(path)):
                 raise self._ambiguity(
                     number,
                     f"has the field {path}, which could change the verdict",

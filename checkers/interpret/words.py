@@ -26,6 +26,8 @@ INCREMENTS = frozenset({"increment", "incr", "inc", "incrby", "decrement", "decr
 LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
 #: Operations that a correct system may refuse.
 CONDITIONAL = frozenset({"cas", "acquire", "lock"})
+#: Writes that a constraint of the store may reject.
+CONSTRAINED = STORING | {"insert"}
 #: The names of the operations that built-in models know, and their synonyms.
 OPERATIONS = (OBSERVING | REFUSABLE | REMOVALS | STORING | INCREMENTS) | {
     "add",
@@ -99,7 +101,8 @@ _HINTS = {
         r"no_?(?:value|row|node(?!s|_av)|data|doc|entry|item|record|result)|key_?error|unknown_?key|(?<!\d)404(?!\d)"
     ),
     "mismatch": (
-        r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|^exists$|(?<!\d)412(?!\d)"
+        r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|^exists$|(?<!\d)412(?!\d)|"
+        r"unique|duplicate|constraint"
     ),
 }
 #: The names of the members of a result that say what an update found: the previous value, or whether it changed any.

@@ -298,6 +298,12 @@ class _Shape:
             "fifo-queue": self._choose_queue,
         }.get(model, self._choice_of)
         choice = refine(model)
+        if names == {"put", "get"} and all(op.key is None for op in self._sample()):
+            meaning = "if get takes the oldest element, as from Python's Queue"
+            queues = [
+                _rival("fifo-queue", meaning, against, is_decisive=True) for against in ("valid", "invalid")
+            ]
+            return replace(choice, rivals=(*queues, *choice.rivals))
         return (
             replace(choice, rivals=(*self._rivals_for_empty_objects(), *choice.rivals))
             if names <= READS

@@ -367,7 +367,11 @@ def _doubtful_flags(history: History, f: str) -> list[Op]:
     )
     # Null is the usual acknowledgment, except in a history whose writes have results.
     writes_have_results = any(op.f in WRITES and op.value is not None for op in answered)
-    if result_types == {NoneType} and (needs_contrast or not writes_have_results):
+    if (
+        not any(own_results(history, f))
+        if needs_contrast
+        else result_types == {NoneType} and not writes_have_results
+    ):
         return []
 
     negative = []
@@ -390,7 +394,7 @@ def _doubtful_flags(history: History, f: str) -> list[Op]:
 
 def _odd_results(history: History, f: str, known: Collection[str]) -> list[Op]:
     """Return each cas that returns neither operand, or each write with an odd result among acknowledgments."""
-    if f != "cas" and f not in WRITES:
+    if (f != "cas" and f not in WRITES) or not any(own_results(history, f)):
         return []
     answers = list(answers_of(history, f))
     written = written_values(history)

@@ -227,7 +227,7 @@ class _Stream:
         return replace(verdict, reads=ReadCounts(self.reads.total(), self.reads[True]), warnings=warnings)
 
     def _note_kind(self, op: Op, number: int) -> None:
-        """Note the writes and reads. Without a named model, an operation that registers lack raises a doubt."""
+        """Note the writes and reads. Without a named model, what may be no register's operation raises a doubt."""
         if op.f in WRITES and not self.has_writes:
             self.has_writes = True
             if self.has_read:  # those reads have seen only the initial state
@@ -235,11 +235,12 @@ class _Stream:
         elif op.f in READS:
             self.has_tried_read = True
             self.has_read = self.has_read or op.type == "ok"
-        if self.model is None and op.f not in _REGISTER_FS and "invalid" not in self.doubts:
-            self.doubts["invalid"] = (
-                f"{self.source}: line {number} has the operation {op.f}, which a register lacks: check the history "
-                "without --online"
-            )
+        if self.model is None and (op.f not in _REGISTER_FS or (op.f == "put" and op.key is None)):
+            finding = f"{self.source}: line {number} has a {op.f} that may not be a register's"
+            for validity in ("valid", "invalid") if op.f == "put" else ("invalid",):
+                self.doubts.setdefault(
+                    validity, f"{finding}: check the history without --online, or give --model"
+                )
 
     def _note_doubt(self, op: Op, number: int) -> None:
         """Note a completion that the judge of a whole history would have to check in a second way."""

@@ -46,6 +46,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any
 
 from splitbrain.checkers.history import (
@@ -58,6 +59,7 @@ from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.verdict import Verdict
 
 _VALUE_CHARS = 48  # the most characters of a value in a message
+_follows, _last_call = attrgetter("follows"), attrgetter("last_call")
 
 
 @dataclass(slots=True)
@@ -71,11 +73,6 @@ class _Block:
 
 
 @dataclass(slots=True)
-class _Key:
-    blocks: dict[Hashable, _Block]
-
-
-@dataclass(frozen=True, slots=True)
 class _Completion:
     """A completion that waits for its timestamp to pass, with its invocation."""
 
@@ -112,7 +109,7 @@ class Online:
     evidence: str | None = None
     _anomaly: str = field(default="", init=False)
     unfit: str | None = None
-    _keys: dict[Hashable, _Key] = field(default_factory=dict)
+    _keys: dict[Hashable, dict[Hashable, _Block]] = field(default_factory=dict)
     #: For each process with a pending operation: the moment of the call, the invocation, the key, and `_Block.follows`.
     _pending: dict[int, tuple[int, Op, Hashable, tuple[Hashable, ...]]] = field(default_factory=dict)
     #: The completions at the current timestamp, which are applied once a later timestamp arrives.
@@ -140,7 +137,7 @@ class Online:
     @property
     def held(self) -> int:
         """The number of values in memory, over all keys."""
-        return sum(len(key.blocks) for key in self._keys.values())
+        return sum(map(len, self._keys.values()))
 
     def verdict(self) -> Verdict:
         """Return the verdict so far, assuming that no further event has the last timestamp."""
@@ -157,16 +154,16 @@ class Online:
             anomaly_names=(self._anomaly,) if self._anomaly else (),
         )
 
-    def _key(self, key: Hashable) -> _Key:
+    def _blocks(self, key: Hashable) -> dict[Hashable, _Block]:
         if key not in self._keys:
             initial = freeze(self.initial)
             # The initial value counts as written before all events, at the moment -1.
-            self._keys[key] = _Key({initial: _Block(-1, -1, initial)})
+            self._keys[key] = {initial: _Block(-1, -1, initial)}
         return self._keys[key]
 
     def _invoke(self, op: Op, process: int, moment: int) -> None:
         key = freeze(op.key)
-        if op.f not in READS | WRITES:
+        if op.f not in READS and op.f not in WRITES:
             self.unfit = f"index {op.index}: online checking supports only reads and writes, not {op.f!r}"
             return
         if process in self._pending:
@@ -179,7 +176,7 @@ class Online:
         self._pending[process] = (moment, op, key, follows)
         if op.f in WRITES:
             value = freeze(op.value)
-            blocks = self._key(key).blocks
+            blocks = self._blocks(key)
             if value in blocks:
                 self.unfit = (
                     f"index {op.index}: the value {show(value, _VALUE_CHARS)} is written twice, but "
@@ -211,14 +208,17 @@ class Online:
         """Apply the completions whose timestamp has passed."""
         while self._ended and not self.evidence and not self.unfit:
             # T: the earliest call among the operations that are pending, or completed but not yet applied.
-            earliest = min((call for call, _, _, _ in self._pending.values()), default=NEVER)
-            earliest = min(earliest, self._ended[0].moment, *(one.call for one in self._ended[1:]))
-            self._apply_completion(self._ended.pop(0), earliest)
+            ended = self._ended.pop(0)
+            earliest = min(ended.moment, *[one.call for one in self._ended]) if self._ended else ended.moment
+            for call, _, _, _ in self._pending.values():  # they are in the order of their calls
+                earliest = min(earliest, call)
+                break
+            self._apply_completion(ended, earliest)
 
     def _apply_completion(self, ended: _Completion, earliest: int) -> None:
         """Apply one completion; `earliest` is the time T of the module docstring."""
         op, invocation = ended.op, ended.invocation
-        blocks = self._key(ended.name).blocks
+        blocks = self._blocks(ended.name)
         if op.type == "ok":
             self.answers += 1
             if not self._is_uninformative_read(op):
@@ -270,7 +270,7 @@ class Online:
 def _ancestors(block: _Block, blocks: dict[Hashable, _Block]) -> list[_Block]:
     """Return the blocks that must precede this one. The result may also include the block itself."""
     # Without ties, a cycle always implies a clash of two blocks, so the direct predecessors are enough.
-    if not any(one.follows for one in blocks.values()):
+    if not any(map(_follows, blocks.values())):
         return [one for one in blocks.values() if one.first_ret < block.last_call]
     # Otherwise follow both sorts of edges transitively. `by_return` has the earliest first return at its end.
     by_return = sorted(blocks.values(), key=lambda one: one.first_ret, reverse=True)
@@ -293,7 +293,7 @@ def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:
         return
     # The block with the latest last call is the best candidate to close any other. To close that block itself, the
     # runner-up is the best candidate.
-    runner_up, latest = sorted(settled, key=lambda block: block.last_call)[-2:]
+    runner_up, latest = sorted(settled, key=_last_call)[-2:]
     for block in settled:
         closer = runner_up if block is latest else latest
         if block.last_call < earliest and block.first_ret < closer.last_call:

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import io
+import re
 from collections import Counter
 from typing import IO
 
+import msgspec
+
+from splitbrain.checkers.compiled.events import is_json
+from splitbrain.checkers.formats import jsonl, nesting
 from splitbrain.checkers.formats.table import JsonRows, ends_in_cut_row, number_in, rows_of, value_of
 from splitbrain.checkers.history import AmbiguousHistoryError, History
 from splitbrain.checkers.interpret import table
@@ -14,6 +19,8 @@ from splitbrain.checkers.interpret.records import UnusualError
 from splitbrain.checkers.interpret.scanning import buffers
 from splitbrain.checkers.interpret.scanning.buffers import File, Reader, last_line, lexer_for
 from splitbrain.checkers.interpret.scanning.shapes import ScannedRecords
+
+_LINE_END, _ELEMENT_END = re.compile(rb"[ \t\r]*\n"), re.compile(rb"[ \t\r\n]*[,\]]")
 
 
 class LayoutReader(Reader):
@@ -44,9 +51,28 @@ class LayoutReader(Reader):
             self.brackets, self.count_at_bracket = self.brackets + first, count
             return at + 1
         end = self.lexer.map_end(at)
-        if end >= 0 and data[end:-1].strip():  # else the buffer may have cut off the record or its separator
-            raise UnusualError
+        # With nothing after it, the buffer may have cut off the record or its separator.
+        if end >= 0 and data[end:-1].strip(b" \t\r" if self.form == "jsonl" else None):
+            return self._scan_odd_record(data, at, end)
         return -1
+
+    def _scan_odd_record(self, data: bytes, at: int, end: int) -> int:
+        """Parse a JSON record, and scan it with a text in place of each value that would be discarded anyway."""
+        is_line, text = self.form == "jsonl", data[at:end]
+        separator = (_LINE_END if is_line else _ELEMENT_END).match(data, end)
+        if self.form not in ("jsonl", "json") or separator is None or (is_line and b"\n" in text):
+            raise UnusualError
+        nesting.check_json(b"[%s]" % text, "")
+        record, count = jsonl.object_on(text, 0, ""), len(self.records)
+        for name, value in record.items():
+            if value not in (None, {}) and self.records.is_skimmed(name):
+                record[name] = "?"
+        if not is_json(record, nesting.DEPTH_MAX):
+            raise UnusualError
+        self.scan(msgspec.json.encode(record) + separator[0] + b"\0", 0)
+        if len(self.records) == count:
+            raise UnusualError
+        return separator.end() - separator[0].endswith(b"]")
 
     def _history(self, reading: Reading) -> History:
         scanner = self.records.scanner

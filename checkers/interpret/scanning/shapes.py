@@ -118,6 +118,10 @@ class ScannedRecords(Records):
         )
         return (as_input | as_output) & ~(IS_DATA | IS_SKIMMED) | as_input & as_output
 
+    def is_skimmed(self, name: str) -> bool:
+        """Whether the scanner discards the values of this field of a record."""
+        return _traits(field_of(name), self._mapping) & (IS_SKIMMED | IS_GROUP) == IS_SKIMMED
+
     def scan(self, data: bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
         end = self.scanner.scan(data, start)

@@ -65,7 +65,10 @@ def scan(result, **fields):
 CASES = {
     "key": (lambda bad: renamed(spans(*overwrite(bad), op("get", key="j")), key="obj"), "key="),
     "status code": (lambda bad: spans(*refusal(bad, "rc", 0, 17)), "=fail"),
-    "status word": (lambda bad: spans(*refusal(bad, "state", "committed", "rolled_back")), "=fail"),
+    "status word": (
+        lambda bad: spans(*refusal(bad, "state", "committed", "rolled_back")),
+        "outcome=state$|=fail",
+    ),
     "omitted flag": (lambda bad: spans(*refusal(bad, "acked", True, None)), "=fail|omitted"),
     "error of an absent key": (lambda bad: spans(*miss(bad, error="no row")), "absent="),
     "word for null": (lambda bad: spans(*miss(bad, result="nil")), "absent="),

@@ -93,6 +93,7 @@ ALSO = {
     ("multi-register", "rw-register"),
     ("long-fork", "rw-register"),
     ("long-fork", "multi-register"),
+    ("sequential", "queue"),
 }
 
 

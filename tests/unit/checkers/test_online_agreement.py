@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import io
+import json
 import random
 
 import pytest
 
 from splitbrain import HistoryError
+from splitbrain.checkers.interpret.options import NO_MAPPING
+from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.judge.stream import check_stream
 from tests.support.history_files import LAYOUTS, Timed, as_json_lines, outcome_of
 from tests.tiers import cases
@@ -121,3 +124,56 @@ def test_the_revisions_checker_of_a_header_is_not_skipped():
     rows = [header, *(row | {"revision": 3} if row["type"] == "ok" else row for row in rows)]
     assert_agreement(rows)
     assert online(rows, model="etcd-register", fields=["assume=irrelevant-revisions"]) == "valid"
+
+
+def test_a_parameter_is_asked_about_although_it_is_constant():
+    rows = [
+        {"process": 0, "type": kind, "f": "write", "value": 1, "ttl_ms": "5"} for kind in ("invoke", "ok")
+    ]
+    assert online(rows) == "rejected"
+
+
+#: By name, the usual cell of a field and then odd ones.
+CELLS = {
+    "process": [0, "3", "alice", "nemesis", 1.0, True, None],
+    "type": ["ok", "invoke", "info", ":ok", "OK"],
+    "f": ["read", "write", ":read", "Read", 1],
+    "key": ["x", ["a", 1], {"a": 1}, 1 << 70, None],
+    "value": [1, True, 1.0, 0.1, float("nan"), 1 << 70, "é", {"host": "h"}, None],
+    "error": [None, "timeout", ":timeout", "", 0],
+    "node": ["n1", ":n1", " n1", 1, None],
+    "revision": [None, 3, "3", 1 << 70],
+    "final": [None, True, False, 1],
+    "index": [None, 1, 1.5],
+    "time": [1, 1.5, "2026-01-01T00:00:00Z", None],
+    "time_ns": [None, 5, "5"],
+    "result": [None, 1, "ok"],
+    "host": ["a", {"b": [1]}, None],
+    "team": ["a", "b", True, None],
+    'a"b': [None, 1],
+}
+
+
+@pytest.mark.parametrize("fields", [(), ("ignore=team",), ("node=host", "ignore=node")])
+def test_the_fast_way_through_a_line_changes_no_value(fields):
+    def outcome(reader, line):
+        try:
+            return repr((reader.read(1, line), reader.assumptions()))
+        except HistoryError as error:
+            return str(error)
+
+    rng, fast_count = random.Random(1), 0
+    for _ in range(300):
+        names = [*list(CELLS)[:3], "host", *rng.sample(list(CELLS)[3:], rng.randrange(6))]
+        fast, general = (LineReader("h", NO_MAPPING.extended(fields), is_in_order=True) for _ in range(2))
+        fast.has_header = general.has_header = rng.random() < 0.3
+        general._decode_usual = lambda _line: None
+        for _ in range(12):
+            row = {name: rng.choice(CELLS[name]) if rng.random() < 0.15 else CELLS[name][0] for name in names}
+            line = json.dumps({name: cell for name, cell in row.items() if rng.random() < 0.95}).encode()
+            fast_count += fast._decode_usual(line) is not None
+            expected = outcome(general, line)
+            assert outcome(fast, line) == expected, line
+            if not expected.startswith("("):
+                break
+    assert fast_count > 300

@@ -81,9 +81,9 @@ def test_layouts(tmp_path, name, seen, expected):
     (tmp_path / name).write_bytes(data)
     (tmp_path / f"{name}.gz").write_bytes(gzip.compress(data))
     assert check(tmp_path / name, "kv", convert=convert).valid == expected
-    assert check(read_history(tmp_path / f"{name}.gz", convert=convert)).valid == expected
+    assert check(read_history(tmp_path / f"{name}.gz", convert=convert), "kv").valid == expected
     with (tmp_path / name).open() as file:
-        assert check(file, convert=convert).valid == expected
+        assert check(file, "kv", convert=convert).valid == expected
 
 
 @pytest.mark.parametrize("name", LAYOUTS)
@@ -182,8 +182,8 @@ def test_a_wrong_result_names_its_line(returned, message):
 
 def test_a_log_needs_no_final_newline():
     text = LAYOUTS["proxy.log"][0].replace("SEEN", "2")
-    clean = check(io.StringIO(text), convert=from_access_log)
-    assert check(io.StringIO(text.rstrip()), convert=from_access_log).lines() == clean.lines()
+    clean = check(io.StringIO(text), "kv", convert=from_access_log)
+    assert check(io.StringIO(text.rstrip()), "kv", convert=from_access_log).lines() == clean.lines()
 
 
 def test_neither_a_truncated_nor_a_skipped_log_passes():

@@ -33,9 +33,9 @@ def test_the_completed_draft_of_a_text_log_finds_its_stale_read(tmp_path, capsys
 OVERWRITE = [{"f": "put", "key": "k", "value": value} for value in (7, 8)]
 #: For each refusal: the names in its file, and what its user writes for each TODO.
 REFUSALS = {
-    "name": ({"f": "cmd"}, {}),
+    "name": ({"f": "verb"}, {}),
     "times": (
-        {"start": "t0", "end": "t1", "f": "cmd"},
+        {"start": "t0", "end": "t1", "f": "verb"},
         {"start": "int(record['t0'])", "end": "int(record['t1'])"},
     ),
     "value": ({"value": "payload"}, {"value": "int(record.get('payload') or 0) or None"}),

@@ -64,6 +64,10 @@ QUESTIONS = {
         [op("put", {"n": 1}), op("put", {"n": 2}), op("get", doc={"n": 1})],
         {"--field result=doc": "invalid"},
     ),
+    "a violated constraint": (
+        [PUT, op("put", 2, error="UniqueViolation"), op("get", result=2)],
+        {"--field mismatch=UniqueViolation": "invalid", "--assume harmless-errors": "valid"},
+    ),
     "an unknown status": (
         [PUT, op("put", 2, status="meh"), op("get", result=2)],
         {"--field outcome=status:meh=info": "valid"},
@@ -420,7 +424,7 @@ def test_the_fast_way_from_memory_changes_no_value(kind, monkeypatch):
 
     monkeypatch.setattr(columns, "PART_FROM", 1)
     fast = list(outcomes())
-    monkeypatch.setattr(in_memory, "are_json", lambda _values: False)
+    monkeypatch.setattr(in_memory, "is_json", lambda _value, _depth: False)
     monkeypatch.setattr(in_memory, "in_columns", lambda lines: lines)
     assert [pair for pair, one, other in zip(pairs, fast, outcomes(), strict=True) if one != other] == []
     assert {'"valid"', '"invalid"'} <= set(fast)
@@ -476,3 +480,14 @@ def test_the_option_for_a_column_of_words_declares_no_outcome_that_the_user_has_
     with pytest.raises(AmbiguousHistoryError, match="--field outcome=code if it says"):
         check(io.StringIO(table))
     assert check(io.StringIO(table), fields=["outcome=code"]).valid == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("taken", "as_queue", "as_register"), [("ab", "valid", "invalid"), ("bb", "invalid", "valid")]
+)
+def test_put_and_get_without_a_key_may_be_those_of_a_queue(taken, as_queue, as_register):
+    steps = [{"op": "put", "value": one} for one in "ab"] + [{"op": "get", "value": one} for one in taken]
+    with pytest.raises(AmbiguousHistoryError, match="--model fifo-queue"):
+        check(in_turn(*steps))
+    assert validity(in_turn(*steps), "fifo-queue") == as_queue
+    assert validity(in_turn(*steps), "string-kv") == as_register

@@ -114,7 +114,7 @@ def test_it_agrees_with_the_check_of_what_was_stored():
         ("if block is not None and block.first_ret < NEVER:", "if False:"),
         ("if block.first_ret < earliest]", "]"),
         ("ended.moment + 1", "ended.moment - 1"),
-        (", *(one.call for one in self._ended[1:]))", ")"),
+        ("*[one.call for one in self._ended])", "ended.moment)"),
         ("if self._ended and self._ended[0].moment < moment:", "if self._ended:"),
     ],
 )  # fmt: skip
