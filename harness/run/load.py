@@ -66,8 +66,11 @@ class PlannedLoad(LoadSource):
             for started_count, planned in enumerate(run.plan.ops):
                 await run.sleep_until(planned.at_us)
                 if not idle:
-                    await asyncio.wait(busy, return_when=asyncio.FIRST_COMPLETED)
-                for task in [task for task in busy if task.done()]:
+                    ended = next(filter(asyncio.Task.done, busy), None)  # to watch all would cost much more
+                    await asyncio.wait(
+                        busy if ended is None else [ended], return_when=asyncio.FIRST_COMPLETED
+                    )
+                for task in [*filter(asyncio.Task.done, busy)]:
                     task.result()
                     idle[busy.pop(task)] = None
                 if run.time_is_up():

@@ -29,7 +29,7 @@ from typing import Any
 
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.real.host.process import crash_signal, describe_exit
-from splitbrain.harness.clusters.real.machines import Machines, PipedProcess
+from splitbrain.harness.clusters.real.machines import Input, Machines, PipedProcess
 from splitbrain.harness.definition.config.credentials.masking import mask, mask_truncated, read_tail
 from splitbrain.harness.definition.drivers.adapter_client import HAS_SETTLE_TIME
 from splitbrain.harness.definition.drivers.base import Digests
@@ -50,7 +50,7 @@ POLL_TIMEOUT_S = 5.0  # for a poll of a node's digests or version
 
 def _masked(response: Any) -> Any:
     """Mask the messages in a response. The clients' process knows the adapter's secrets, but not the deployment's."""
-    if isinstance(response, dict):
+    if isinstance(response, dict) and not response.keys().isdisjoint(("error", "version", "refusals")):
         refusals = response.get("refusals", {})
         for holder, field in (
             (response, "error"),
@@ -72,6 +72,8 @@ class Clients:
         self._process: PipedProcess | None = None
         self._reader: asyncio.Task[None] | None = None
         self._start_lock = asyncio.Lock()
+        self._is_on_virtual_time = machines.plan.config.cluster_kind.has_virtual_time
+        self._unsent: list[bytes] = []
         self._request_ids = itertools.count()
         self._pending_responses: dict[int, asyncio.Future[Any]] = {}  # by request ID
         self._polls: dict[tuple[str, str], asyncio.Task[Any]] = {}  # in flight, by kind and node
@@ -84,9 +86,10 @@ class Clients:
 
     async def ask(self, kind: str, *arguments: Any) -> Any:
         """Send a request and return its response, if it has one; raise `SetupError` if the process has exited."""
-        async with self._start_lock:
-            if self._process is None:
-                await self._start()
+        if self._reader is None:
+            async with self._start_lock:
+                if self._process is None:
+                    await self._start()
         process = self._process
         assert process is not None, "it was started"
         assert process.stdin is not None, "a pipe was asked for"
@@ -98,14 +101,28 @@ class Clients:
         request_id = next(self._request_ids)
         line = json.dumps([request_id, kind, *arguments]).encode() + b"\n"
         if kind in KINDS_WITHOUT_RESPONSE:
-            process.stdin.write(line)
+            self._send(process.stdin, line)
             return None
         response = self._pending_responses[request_id] = asyncio.get_running_loop().create_future()
-        process.stdin.write(line)
+        self._send(process.stdin, line)
         try:
             return await response
         finally:
             self._pending_responses.pop(request_id, None)
+
+    def _send(self, pipe: Input, line: bytes) -> None:
+        """Send a request. On real time, those of one pass of the event loop are written together."""
+        if self._is_on_virtual_time:
+            pipe.write(line)
+            return
+        if not self._unsent:
+            asyncio.get_running_loop().call_soon(self._flush, pipe)
+        self._unsent.append(line)
+
+    def _flush(self, pipe: Input) -> None:
+        data, self._unsent = b"".join(self._unsent), []
+        if not pipe.is_closing():
+            pipe.write(data)
 
     @functools.cached_property
     def _has_settle_time(self) -> bool:
@@ -206,7 +223,7 @@ class Clients:
         """Dispatch the process's messages until it exits, and then fail the requests that still await a response."""
         assert process.stdout is not None, "a pipe was asked for"
         async for line in process.stdout:
-            request_id, payload = json.loads(line)
+            request_id, payload = json.loads(line.decode())
             is_command_request = request_id is None
             if is_command_request:
                 command = asyncio.create_task(self._run_command(*payload))

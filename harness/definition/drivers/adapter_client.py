@@ -27,13 +27,14 @@ import contextvars
 import functools
 import inspect
 import os
+import queue
 import re
 import sys
 import threading
 import time
 import traceback
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor, Future
 from typing import Any, NoReturn
 
 from splitbrain.harness.definition.config.credentials.masking import mask
@@ -111,7 +112,7 @@ class _ThreadState(threading.local):
 _thread = _ThreadState()
 
 
-async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *arguments: Any) -> Any:
+async def call(threads: Executor, function: Callable[..., Any], *arguments: Any) -> Any:
     """Call a plain function on one of these threads, or a coroutine function on the event loop.
 
     Inside `run_blocking` the caller is already on such a thread, so the call blocks instead of suspending.
@@ -147,6 +148,40 @@ def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoo
         exit_with(f"an operation raised {error!r}")
     finally:
         _thread.loop = None
+
+
+class ClientThread(Executor):
+    """One thread, which is started by its first job. A job from `post` needs no future, which would cost a tenth."""
+
+    def __init__(self) -> None:
+        self._jobs: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
+        self._thread = threading.Thread(target=self._work, daemon=True)
+
+    def post(self, function: Callable[..., Any], *arguments: Any) -> None:
+        """Call a function after all earlier ones. It must not raise."""
+        self._jobs.put((function, *arguments))
+        if self._thread.ident is None:
+            self._thread.start()
+
+    def submit(self, function: Callable[..., Any], /, *arguments: Any) -> Future[Any]:  # type: ignore[override]
+        future: Future[Any] = Future()
+
+        def job() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(function(*arguments))
+                except BaseException as error:  # noqa: BLE001 - it is raised for the caller
+                    future.set_exception(error)
+
+        self.post(job)
+        return future
+
+    def shutdown(self, *_arguments: Any, **_options: Any) -> None:
+        self._jobs.put(())
+
+    def _work(self) -> None:
+        while job := self._jobs.get():
+            job[0](*job[1:])
 
 
 def exit_with(message: str) -> NoReturn:
@@ -194,7 +229,7 @@ class Client:
         self._returns = returns
         self._left_home_s = 0.0  # when its home last rejected it
         self._held: set[str] = set()  # the keys of the locks and leases that the connection holds
-        self.threads = ThreadPoolExecutor(1)
+        self.threads = ClientThread()
         self.thread_id: int | None = None  # of the thread that is in an operation
         self.is_async = inspect.iscoroutinefunction(system.connect)
         self.turn = asyncio.Lock()  # orders the work of an async client, as the thread does for any other
@@ -315,7 +350,7 @@ class Client:
 
         arguments = operation.arguments(value, self._settings)
         # For a method such as `def bump(self, db, key)`, leave out the value None.
-        if not _accepts_arguments(method, self._connection, key, *arguments):
+        if arguments == (None,) and not _takes_value(method):
             arguments = ()
         # The method `is_settled` of a Python adapter takes no key.
         if operation.method == IS_SETTLED and not isinstance(self._system, ProgramAdapter):
@@ -461,12 +496,11 @@ def is_adapter_bug(summary: str) -> bool:
     return adapter_errors.is_certain(adapter_errors.find(summary))
 
 
-def _accepts_arguments(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
-    """Whether to pass the arguments. A user-defined operation without a value need not have a parameter for it."""
-    if arguments != (None,):  # only a single None, which stands for "no value", may be left out
-        return True
+@functools.lru_cache(256)
+def _takes_value(method: Callable[..., Any]) -> bool:
+    """Whether a method has a parameter after the connection and the key."""
     try:
-        inspect.signature(method).bind(connection, key, None)
+        inspect.signature(method).bind(None, None, None)
     except TypeError:
         return False
     except ValueError:  # some functions that are written in C have no signature

@@ -65,7 +65,8 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Coroutine, Mapping
+from collections import deque
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
@@ -100,6 +101,7 @@ if TYPE_CHECKING:
 
 READ_BYTES = 65_536
 HANGING_MAX = 300  # closed clients whose last operation is still blocked
+ONE_CORE_FROM_HZ = 1_500  # requests a second; no adapter that starts a program for each is as fast
 REMOTE_ADDRESS_COLUMN, STATE_COLUMN, INODE_COLUMN = 2, 3, 9  # in /proc/net/tcp
 ESTABLISHED = "01"  # a value in the state column
 
@@ -138,6 +140,7 @@ class Server:
         self._system = system
         self._loop, self._receiving = asyncio.get_running_loop(), threading.Lock()
         self._answers, self._writing = answers, threading.Lock()
+        self._unwritten: deque[str] = deque()
         self._commands = CommandChannel.current = CommandChannel(
             lambda request: self._write(json.dumps([None, request]))
         )
@@ -151,6 +154,7 @@ class Server:
         self._is_formed = False  # whether the adapter's one-time setup, `System.form`, has succeeded
         self._tasks: set[asyncio.Task[None]] = set()
         self._closing_count = 0  # the number of closed clients whose last operation has not returned
+        self._sample = 0, 0.0  # the number and the time of the last request for the CPU time
         self._wiretap = Wiretap()
         self._statuses: dict[str, dict[str, Any]] = {}  # the last status of each node
 
@@ -183,7 +187,11 @@ class Server:
         if kind == "ran":
             self._commands.complete(*fields)
         elif kind == "cpu":
-            self._write(json.dumps([number, [time.monotonic(), sum(os.times()[:4])]]))
+            now_s = time.monotonic()
+            self._write(json.dumps([number, [now_s, sum(os.times()[:4])]]))
+            (earlier, earlier_s), self._sample = self._sample, (number, now_s)
+            if number - earlier > ONE_CORE_FROM_HZ * max(now_s - earlier_s, 1) and self._program is None:
+                keep_to_one_core()
         elif kind == "close":
             name = fields[0]
             client = self._clients.pop(name)
@@ -200,7 +208,7 @@ class Server:
                 number, getattr(self, f"_{kind}")(Node(*fields[0])), "leads" if kind == "look" else ""
             )
             if self._is_formed and not self._has_async_polls:
-                self._run_on_thread(self._poll_threads, work)
+                self._poll_threads.submit(contextvars.Context().run, run_blocking, work, self._loop)
             else:
                 self._run_on_loop(work)
         else:  # "do"
@@ -210,10 +218,7 @@ class Server:
             if client.is_async:
                 self._run_on_loop(work)
             else:
-                self._run_on_thread(client.threads, work)
-
-    def _run_on_thread(self, threads: ThreadPoolExecutor, work: Coroutine[Any, Any, None]) -> None:
-        threads.submit(contextvars.Context().run, run_blocking, work, self._loop)
+                client.threads.post(contextvars.Context().run, run_blocking, work, self._loop)
 
     def _run_on_loop(self, work: Any) -> None:
         self._loop.call_soon_threadsafe(self._create_task, work)
@@ -242,9 +247,16 @@ class Server:
         return {"error": self._errors.of_call(error, self._system, method)}
 
     def _write(self, line: str) -> None:
-        with self._writing:
-            self._answers.write(line + "\n")
-            self._answers.flush()
+        """Send a line. If another thread is writing, leave it to that one, which looks for more when it is done."""
+        self._unwritten.append(line)
+        while self._unwritten and self._writing.acquire(blocking=False):
+            try:
+                self._answers.writelines(
+                    f"{self._unwritten.popleft()}\n" for _ in range(len(self._unwritten))
+                )
+                self._answers.flush()
+            finally:
+                self._writing.release()
 
     async def _do(self, client: Client, f: str, key: Any, value: Any) -> Any:
         async with client.turn:
@@ -423,6 +435,15 @@ class Server:
                 map(sockets_to, {system.port for system in (self._system, *self._node_systems.values())})
             ),
         }
+
+
+def keep_to_one_core() -> None:
+    """Move all threads to one core. Only one can run Python at a time, and to hand over across cores costs as much."""
+    cores = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
+    if len(cores) > 1:
+        for thread in threading.enumerate():
+            with contextlib.suppress(OSError):  # it has ended
+                os.sched_setaffinity(thread.native_id or 0, [cores[os.getpid() % len(cores)]])
 
 
 def sockets_to(port: int) -> int:

@@ -3,12 +3,13 @@
 import asyncio
 import io
 import json
+import time
 
 import pytest
 
 import splitbrain
 from splitbrain.adapters import client_state
-from splitbrain.harness.definition.drivers import adapter_client, by_name, contract
+from splitbrain.harness.definition.drivers import adapter_client, by_name, contract, serving
 from splitbrain.harness.definition.drivers.adapter_driver import ExternalClient, ExternalService
 from splitbrain.harness.definition.drivers.base import ClientOptions
 from splitbrain.harness.definition.drivers.contract import Node
@@ -371,3 +372,42 @@ def test_with_via_own_a_client_knows_only_its_node():
         )
         asyncio.run(client.invoke("read", "k", None))
     assert [request[2] for request in opened if request[0] == "open"] == [("n2",), ("n2", "n3", "n1")]
+
+
+def test_long_responses_of_many_clients_are_all_sent_and_stay_whole():
+    class Slow(io.StringIO):
+        def write(self, text):
+            super().write(text[:9])
+            time.sleep(0.0005)  # other threads answer meanwhile
+            return super().write(text[9:])
+
+    class Echo(Store):
+        def read(self, _connection, key):
+            return key * 5000
+
+    async def main():
+        server = Server(Echo(), answers)
+        for client in range(20):
+            server.receive(json.dumps([0, "open", client, NODES, 5.0, "register", {}]))
+        server.receive(*(json.dumps([n, "do", n % 20, "read", str(n), None]) for n in range(100)))
+        async with asyncio.timeout(10):
+            while answers.getvalue().count("\n") < 100:  # noqa: ASYNC110 - it is a file
+                await asyncio.sleep(0.001)
+
+    answers = Slow()
+    asyncio.run(main())
+    responses = dict(map(json.loads, answers.getvalue().splitlines()))
+    assert {n: response["value"] for n, response in responses.items()} == {
+        n: str(n) * 5000 for n in range(100)
+    }
+
+
+@pytest.mark.parametrize(("request_count", "moves"), [(100, 0), (10**6, 1)])
+def test_the_clients_keep_to_one_core_only_under_a_high_load(monkeypatch, request_count, moves):
+    async def main():
+        Server(Store(), io.StringIO()).receive('[0, "cpu"]', f'[{request_count}, "cpu"]')
+
+    calls = []
+    monkeypatch.setattr(serving, "keep_to_one_core", lambda: calls.append(None))
+    asyncio.run(main())
+    assert len(calls) == moves
