@@ -1,4 +1,4 @@
-"""A converter, and two user-defined models without hints and their histories, for `file_to_verdict.py`.
+"""A converter, and user-defined models without hints and their histories, for `file_to_verdict.py` and `ways_in.py`.
 
 Arguments and results are lists of integers. `porcupine.go` has the same models.
 
@@ -27,6 +27,27 @@ def convert(line):
     if client == "client":
         return None
     return {"process": client, "f": f, "key": key, "value": value, "start": int(start), "end": int(end)}
+
+
+class Register:
+    """A register with compare-and-set, for `ways_in.py`."""
+
+    name = "own-register"
+    by_key = True
+
+    def initial(self):
+        return None
+
+    def step(self, state, op):
+        if op.f == "write":
+            return op.argument
+        if op.f == "read":
+            return state if op.result == state else WRONG
+        if op.status == "mismatch":
+            return WRONG if state == op.argument[0] else state
+        if state == op.argument[0]:
+            return op.argument[1]
+        return state if op.status == "info" else WRONG
 
 
 class ConditionalPuts:
