@@ -161,8 +161,10 @@ class Scanner:
         return self._lexer.at > start
 
     def _pass_logger(self, data: Bytes, at: int) -> bool:
-        """Move past the logger's name, if that follows a blank in this line before any colon that follows one."""
-        while data[at] not in (0, NEWLINE) and not (data[at] in (SPACE, TAB) and data[at + 1] == COLON):
+        """Move past the logger's name, if it follows a blank, after ASCII in which no colon follows a blank."""
+        while (SPACE <= data[at] < 127 or data[at] == TAB) and not (
+            data[at] <= SPACE and data[at + 1] == COLON
+        ):
             length = 0
             while length < len(self._logger) and data[at + 1 + length] == self._logger[length]:
                 length += 1

@@ -348,9 +348,10 @@ class Reading:
         number = process_of(value.strip() if isinstance(value, str) else value)
         if isinstance(number, str) and number.removeprefix("-").isdecimal():
             number = int(number)
-        if not isinstance(number, int):
+        if not isinstance(number, int) or abs(number) >> 63:
             raise HistoryError(
                 f"{self.source}: {records.where(shape)} has the {name} {show(freeze(value), 40)}: give an integer"
+                + " of at most 18 digits" * isinstance(number, int)
             )
         return number
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from splitbrain import check
+from splitbrain import HistoryError, check
 from splitbrain.checkers import parse_history
 from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.history.events import Events, pairs_of
@@ -64,3 +64,9 @@ def test_keys_that_are_lists(other, expected, monkeypatch):
     assert pairs_of(fast) is not None
     assert list(fast.lines) == list(general.lines)
     assert [check(one, "etcd-register").valid for one in (fast, general)] == [expected] * 2
+
+
+def test_a_log_is_refused_for_a_damaged_byte_before_its_event():
+    lines = [b"INFO w\xff jepsen.util - 0 :%s :read nil\n" % kind for kind in (b"invoke", b"ok")]
+    with pytest.raises(HistoryError, match="not UTF-8"):
+        parse_history(b"".join(lines), "jepsen-log")

@@ -491,3 +491,9 @@ def test_put_and_get_without_a_key_may_be_those_of_a_queue(taken, as_queue, as_r
         check(in_turn(*steps))
     assert validity(in_turn(*steps), "fifo-queue") == as_queue
     assert validity(in_turn(*steps), "string-kv") == as_register
+
+
+@pytest.mark.usefixtures("_both_readers")
+def test_an_index_that_is_too_large_gets_a_message():
+    with pytest.raises(HistoryError, match="give an integer of at most 18 digits"):
+        check([event | {"index": event["index"] << 70} for event in jepsen_events([1, 2, 3, 4])])
