@@ -35,7 +35,7 @@ from splitbrain.checkers import Budget, History, Op, encode_op, model_by_name, p
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
-from splitbrain.checkers.linear import easy_keys, oracle
+from splitbrain.checkers.linear import easy_keys
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
@@ -44,6 +44,7 @@ from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.models.protocol import misfit
 from splitbrain.checkers.models.revision_store import Execution
 from splitbrain.checkers.models.store_origin import ABSENT_IS_NULL, START_REVISION, Origin, Range
+from tests.support import linear_oracle as oracle
 
 VALUES = (0, 1, 2)
 #: Larger tables of states take longer than all the rest.

@@ -9,11 +9,11 @@ import random
 import pytest
 
 from splitbrain import HistoryError, check
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.models import MODELS, model_by_name
 from splitbrain.checkers.models.protocol import misfit
 from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.harness.testing.recorder_fixture import PathClaims, Recorders
+from tests.support.linear_oracle import is_linearizable
 
 UNSET, UNDECODABLE = object(), object()
 

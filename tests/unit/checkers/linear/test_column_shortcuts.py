@@ -9,7 +9,7 @@ from splitbrain.checkers import History, Op, check_linearizable, encode_op, mode
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.linear import check, column_shortcuts
 from splitbrain.checkers.linear.columns import from_events
-from splitbrain.checkers.linear.oracle import is_linearizable
+from tests.support.linear_oracle import is_linearizable
 from tests.tiers import cases
 from tests.unit.checkers.linear.test_revisions import random_operations
 

@@ -7,10 +7,10 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Op, check_linearizable, linear, model_by_name
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Searcher
 from splitbrain.checkers.linear.witness import replay, verify
+from tests.support.linear_oracle import is_linearizable
 from tests.tiers import cases
 
 

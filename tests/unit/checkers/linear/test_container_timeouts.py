@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.linear.containers import decide, shortage, smallest
-from splitbrain.checkers.linear.oracle import is_linearizable
+from tests.support.linear_oracle import is_linearizable
 
 EXACT = ("fifo-queue", "unordered-queue", "set")
 

@@ -9,8 +9,8 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE
 from splitbrain.checkers.linear import containers
 from splitbrain.checkers.linear.containers import decide, smallest
-from splitbrain.checkers.linear.oracle import is_linearizable
 from tests.mutants import mutant
+from tests.support.linear_oracle import is_linearizable
 
 MODELS = (
     "unordered-queue",

@@ -12,12 +12,13 @@ import pytest
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.compiled import arrays, fast, quick_search
 from splitbrain.checkers.compiled.pairing import NEVER
-from splitbrain.checkers.linear import easy_keys, oracle
+from splitbrain.checkers.linear import easy_keys
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.problem import Meter, groups_of
 from splitbrain.checkers.linear.registers import OrderError
 from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.mutants import interpreted, mutant
+from tests.support import linear_oracle as oracle
 
 FUZZ = module_from_file(Path(__file__).parents[4] / "benchmarks" / "linearizability_fuzz.py")
 KNOWN = ("register", "cas-register", "etcd-register", "kv", "string-kv", "counter")

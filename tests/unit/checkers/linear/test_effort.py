@@ -10,10 +10,11 @@ import pytest
 
 from splitbrain import Budget, Effect, Inconsistent, Op, check
 from splitbrain.checkers import budget, check_linearizable
-from splitbrain.checkers.linear import confirmation, oracle
+from splitbrain.checkers.linear import confirmation
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models import by_key, effect_of
 from splitbrain.checkers.plugins.own_code import module_from_file
+from tests.support import linear_oracle as oracle
 from tests.tiers import cases
 
 

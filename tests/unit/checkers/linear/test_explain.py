@@ -9,13 +9,14 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
-from splitbrain.checkers.linear import explain, oracle
+from splitbrain.checkers.linear import explain
 from splitbrain.checkers.linear.explain.text import LINES_MAX
 from splitbrain.checkers.linear.explain.weakening import weaken
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import effect_of
 from splitbrain.checkers.models.effects import Effect
 from splitbrain.checkers.plugins.own_code import module_from_file
+from tests.support import linear_oracle as oracle
 
 _ROW = re.compile(r"^  \[(\d+)(?:\.\.\d+)?\] +process")
 

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, linear, model_by_name, models
-from splitbrain.checkers.linear import oracle, problem
+from splitbrain.checkers.linear import problem
 from splitbrain.checkers.models.effects import Effect
 from splitbrain.checkers.plugins.own_code import module_from_file
+from tests.support import linear_oracle as oracle
 
 HISTORIES = int(os.environ.get("SPLITBRAIN_FUZZ_HISTORIES", "1200"))
 

@@ -10,12 +10,13 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers import Budget, History, Op, check_linearizable, model_by_name
-from splitbrain.checkers.linear import confirmation, graph, oracle
+from splitbrain.checkers.linear import confirmation, graph
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.verdict import digraphs, drawing, merge
 from tests.mutants import mutant
+from tests.support import linear_oracle as oracle
 
 UNBOUNDED = {"steps_max": 10**9, "bytes_max": 1 << 40}
 

@@ -13,9 +13,9 @@ from splitbrain.checkers.compiled.arrays import full
 from splitbrain.checkers.compiled.zones import NOT_UNIQUE
 from splitbrain.checkers.linear import intervals
 from splitbrain.checkers.linear.columns import columns_of
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.mutants import mutant
+from tests.support.linear_oracle import is_linearizable
 
 MODELS = ("cas-register", "etcd-register")
 

@@ -10,9 +10,9 @@ from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.linear import compiled_search
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_exact, compile_problem, groups_of
 from splitbrain.checkers.linear.witness import replay, verify
+from tests.support.linear_oracle import is_linearizable
 from tests.tiers import cases
 
 _TWICE = ("invoke", "invoke", "ok", "ok")

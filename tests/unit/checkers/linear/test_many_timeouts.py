@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, check_linearizable, model_by_name
-from splitbrain.checkers.linear import check, compiled_search, excerpts, oracle
+from splitbrain.checkers.linear import check, compiled_search, excerpts
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.explain.impossibility import failed_search
 from splitbrain.checkers.linear.explain.weakening import between
@@ -19,6 +19,7 @@ from splitbrain.checkers.linear.problem import Levels, Meter, compile_problem
 from splitbrain.checkers.linear.revision_conflicts import find_conflict
 from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.workloads import sequential
+from tests.support import linear_oracle as oracle
 
 pytestmark = pytest.mark.integration
 

@@ -18,11 +18,11 @@ from splitbrain.checkers.compiled import zones
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear import problem, registers, search
 from splitbrain.checkers.linear.columns import columns_of
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import replay, verify
 from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.mutants import mutant
+from tests.support.linear_oracle import is_linearizable
 
 SEARCH = {
     "R1 forgets that reads went in": ("used |= bit\n                observed = True", "observed = True"),

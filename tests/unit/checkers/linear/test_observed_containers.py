@@ -8,7 +8,7 @@ import pytest
 from splitbrain import Budget, check
 from splitbrain.checkers import check_linearizable, model_by_name
 from splitbrain.checkers.interpret.in_memory import history_of
-from splitbrain.checkers.linear.oracle import is_linearizable
+from tests.support.linear_oracle import is_linearizable
 
 NEXT = {"fifo-queue": lambda held: held[0], "stack": lambda held: held[-1], "priority-queue": min}
 

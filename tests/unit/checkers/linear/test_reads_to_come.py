@@ -8,10 +8,10 @@ import pytest
 from splitbrain.checkers import Budget, History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.linear.explain.weakening import first_impossible
 from splitbrain.checkers.linear.lookahead import Lookahead
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_exact, compile_problem
 from splitbrain.checkers.linear.search import Searcher
 from splitbrain.checkers.models.effects import Effect, Inconsistent
+from tests.support.linear_oracle import is_linearizable
 
 _F = {"string-kv": ("get", "append", "put"), "append-list": ("read", "append")}
 

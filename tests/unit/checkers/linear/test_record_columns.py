@@ -8,7 +8,7 @@ import pytest
 from splitbrain.checkers import HistoryError, Op, check_linearizable, model_by_name
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.linear.columns import from_events
-from splitbrain.checkers.linear.oracle import is_linearizable
+from tests.support.linear_oracle import is_linearizable
 
 
 def record(rng, client):

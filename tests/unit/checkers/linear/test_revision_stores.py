@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain import check
 from splitbrain.checkers import Budget, History, Op, check_linearizable, linearizations, model_by_name
-from splitbrain.checkers.linear.oracle import is_linearizable
+from tests.support.linear_oracle import is_linearizable
 from tests.support.revision_histories import (
     MemoryStore,
     Workload,

@@ -10,7 +10,6 @@ from splitbrain.checkers import History, HistoryError, Op, check_linearizable, m
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import revisions
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import NEVER, compile_problem
 from splitbrain.checkers.linear.search import Meter, search
 from splitbrain.checkers.linear.witness import WitnessError, verify
@@ -20,6 +19,7 @@ from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.raft import api
 from splitbrain.raft.kv import KeyValue, encode_command
 from tests.mutants import mutant
+from tests.support.linear_oracle import is_linearizable
 
 HISTORIES = 2_500
 

@@ -9,11 +9,11 @@ import pytest
 from splitbrain.checkers import check_linearizable, model_by_name, read_history
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import Map
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Outcome, Searcher, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import uses_mismatch
+from tests.support.linear_oracle import is_linearizable
 
 
 def ask_register(rng):

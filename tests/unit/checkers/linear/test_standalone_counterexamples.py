@@ -8,10 +8,10 @@ import pytest
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
-from splitbrain.checkers.linear import oracle
 from splitbrain.checkers.models import MODELS
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.models.protocol import misfit
+from tests.support import linear_oracle as oracle
 from tests.support.revision_histories import MemoryStore, Workload, with_false_revision
 from tests.tiers import cases
 

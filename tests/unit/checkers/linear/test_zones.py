@@ -14,10 +14,10 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.interpret.in_memory import history_of
 from splitbrain.checkers.linear.columns import columns_of, from_events
 from splitbrain.checkers.linear.explain import impossibility
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.models import uses_mismatch
+from tests.support.linear_oracle import is_linearizable
 
 MODELS = [model_by_name("cas-register", 0), model_by_name("etcd-register", 0)]
 

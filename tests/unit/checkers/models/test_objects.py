@@ -9,13 +9,13 @@ import pytest
 from splitbrain.checkers import History, HistoryError, Op, check_linearizable, model_by_name
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.judge.choice import default_model
-from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Searcher
 from splitbrain.checkers.linear.witness import replay, verify
 from splitbrain.checkers.models import MODELS
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.models.locks import LOCKS
+from tests.support.linear_oracle import is_linearizable
 
 ASK = {
     "append-list": lambda rng: ("append", rng.randrange(3)) if rng.random() < 0.5 else ("read", None),
