@@ -90,6 +90,7 @@ nav:
       - raft-options.md
       - raft-http.md
   - Project:
+      - changelog.md
       - findings.md
       - measurements.md
       - architecture.md

@@ -30,6 +30,8 @@ from unittest import mock
 
 import msgspec
 
+sys.path.insert(0, str(Path(__file__).parents[1]))  # for tests.support
+
 from splitbrain import checkers
 from splitbrain.checkers import Budget, History, Op, encode_op, model_by_name, parse_history
 from splitbrain.checkers.budget import now_s

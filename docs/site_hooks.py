@@ -1,4 +1,4 @@
-"""For ProperDocs: three files of the repository's root are pages of the site, and other files are named, not linked."""
+"""For ProperDocs: four files of the repository's root are pages of the site, and other files are named, not linked."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ ROOT_PAGES = {
     "README.md": "index.md",
     "ARCHITECTURE.md": "architecture.md",
     "CONTRIBUTING.md": "contributing.md",
+    "CHANGELOG.md": "changelog.md",
 }
 #: A block of code, which stays as it is, or a link to a file.
 CODE_OR_LINK = re.compile(r"(?ms:^```.*?^```)|\[(?P<text>[^\]]+)\]\((?P<path>[\w./-]+)(?P<anchor>#[^)]*)?\)")

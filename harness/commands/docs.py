@@ -29,7 +29,7 @@ GROUPS = {
         "verdicts workloads workload-options models transactions algorithms nemesis faults disks fault-plans "
         "simulated"
     ),
-    "Results": "findings measurements",
+    "Project": "changelog findings measurements",
     "Raft store": "raft raft-options raft-http",
 }
 
@@ -47,6 +47,7 @@ def main(args: argparse.Namespace) -> int:
     """Print the list or the page."""
     folder = _manual_folder()
     pages = {page.relative_to(folder).with_suffix("").as_posix(): page for page in folder.rglob("*.md")}
+    pages.setdefault("changelog", folder.with_name("CHANGELOG.md"))  # its place in a checkout
     if args.page is None:
         for group, names in GROUPS.items():
             print_listing(group, {name: _title(pages[name]) for name in names.split()})

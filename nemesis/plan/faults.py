@@ -149,7 +149,7 @@ class Hold(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="hold"):
     """A fault that suspends one thread just before a system call, while the other threads keep running.
 
     It must be reactive, with a trigger on a *site*: a place in the program where it makes such a call, for example
-    the rename of a certain file (see `nemesis.sites`). The thread that reaches the site is the one that is suspended.
+    the rename of a certain file (docs/failpoints.md). The thread that reaches the site is the one that is suspended.
     """
 
 

@@ -31,7 +31,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             higher turn is injected, and not at an event.
 
     The other fields apply only to `on="site"`. A site is a call in the program, such as the rename of a certain file,
-    and the event is a thread's *visit* of the site (`nemesis.sites`). The thread is suspended there during `delay_ms`,
+    and the event is a thread's *visit* of the site. The thread is suspended there during `delay_ms`,
     and if the fault is a `Hold`, also during `hold_ms`.
 
         site: the name of a site, in which `*` stands for any text. If a name ends with "after" and the thread's

@@ -119,10 +119,10 @@ class Config(
             The invariant monitor checks the responses against a model.
         disk_backend: the backend for disk faults on real time: `fuse`, `shim` (`LD_PRELOAD`), or `auto`, which uses
             FUSE if it is available.
-        crash_model: `strict`, `ext4` or `ordered` (`nemesis.crash_model`). A stored plan without it has `ordered`.
+        crash_model: `strict`, `ext4` or `ordered` (docs/disks.md). A stored plan without it has `ordered`.
         damaged_nodes: the total number of nodes hit by faults that destroy synced data; None for at most a minority.
         upgrade_to: a directory with the programs of another version, for the faults `upgrade` and `upgrade-downgrade`.
-        date: on `virtual`, the wall clock at the start (`harness.definition.config.dates`); None for 2023-11-14.
+        date: on `virtual`, the wall clock at the start; None for 2023-11-14.
         node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
         hosts: for the cluster `ssh`, one `[user@]host[:port][=address]` for each node; for `compose`, the service or
             container of each node; for `external`, its `host[:port]`.

@@ -108,6 +108,8 @@ def design_of(system: Driver, config: Config, record: RunRecord) -> Design:
 
 
 def _why_no_majority(system: Driver, config: Config) -> str:
+    if not config.loads_real_servers:
+        return "no unmodified servers are under load"
     if not replication.is_replicated(system, config):
         return "the system is not replicated"
     if replication.serves_with_majority(system, config):

@@ -7,6 +7,7 @@ import inspect
 import re
 import tomllib
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -42,6 +43,16 @@ def resolves(name):
             found = getattr(found, part)
         return True
     return False
+
+
+@pytest.mark.integration
+def test_each_public_name_in_the_manual_is_there():
+    """In prose and in examples. The label of containers is `splitbrain.run` too."""
+    dotted = re.compile(r"(?<![\w./-])splitbrain(?:\.[A-Za-z_]\w*)+")
+    pages = [ROOT / "README.md", ROOT / "examples/README.md", *(ROOT / "docs").rglob("*.md")]
+    named = {name: page.name for page in pages for name in dotted.findall(page.read_text())}
+    assert len(named) > 50
+    assert {name: page for name, page in named.items() if not resolves(name)} == {"splitbrain.toml": ANY}
 
 
 @pytest.mark.integration

@@ -25,7 +25,7 @@ def build(root):
 @pytest.fixture
 def copy(tmp_path):
     shutil.copytree(ROOT / "docs", tmp_path / "docs")
-    for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "properdocs.yml"):
+    for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "properdocs.yml"):
         shutil.copy(ROOT / name, tmp_path)
     return tmp_path
 
