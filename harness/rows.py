@@ -12,6 +12,7 @@ class Row(NamedTuple):
     Attributes:
         label: "" continues the previous row.
         title: its label in a report, if that differs; "" for none.
+        details: its text in a report, if that says more.
 
     >>> print(Row("outage", "none", title="longest outage"))
     longest outage: none
@@ -20,10 +21,12 @@ class Row(NamedTuple):
     label: str
     text: str
     title: str | None = None
+    details: str = ""
 
     def __str__(self) -> str:
         title = self.label if self.title is None else self.title
-        return f"{title}: {self.text}" if title else self.text
+        text = self.details or self.text
+        return f"{title}: {text}" if title else text
 
 
 #: A line of a summary. A string is prose, such as a note.

@@ -35,8 +35,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="the file with the suites (default: that of FOLDER, or as for `nightly`)",
     )
-    add("--budget", metavar="TIME", default="2h", help="start no trial after this time (default 2h)")
-    add("--jobs", type=int, metavar="N", help="number of parallel trials (default: one for each core)")
+    add("--budget", metavar="TIME", default="2h", help="start no rerun after this time (default 2h)")
+    add("--jobs", type=int, metavar="N", help="number of parallel reruns (default: one for each core)")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -50,7 +50,7 @@ def main(args: argparse.Namespace) -> int:
     settings.prepare_clusters(suites)
     subject = counted(len(selected), "saved failure")
     console.show_subject(
-        f"testing a fix with trials (reruns with varied timing) of {subject}, time budget {config.budget_s:g} s"
+        f"testing a fix by rerunning {subject} with varied timing, time budget {config.budget_s:g} s"
     )
     with locked(config.artifacts), ProgressLine(console) as progress:
         config = replace(config, suites=suites)
@@ -86,7 +86,7 @@ def _next_step(result: Night, config: settings.Settings, again: str) -> str:
     if result.problems or any(finding.uncovered for finding in result.findings if finding.state != "fixed"):
         return "correct what is reported above, and confirm again"
     if result.valid != "valid":
-        return f"run the remaining trials: {again}"
+        return f"finish the reruns: {again}"
     return f"commit {from_here(config.failures)}, so that the next nightly run has this result"
 
 

@@ -33,11 +33,12 @@ _UNBROKEN = (
     r"(?:stored|results) in .*",
     rf"splitbrain (?:{'|'.join(COMMANDS)})\b.*",
     r"<== violation",
+    r"\(arrives at [\d.]+\)",
     r"\d (?:s|ms)\b",
 )
 _WORD = re.compile(rf"( *)((?:{'|'.join(_UNBROKEN)}|[^ ])+)")
 #: The start of a line up to its last column, if it has columns; the lines after the first begin below that.
-_COLUMNS = re.compile(r" *(?:[^ ]+(?: [^ ]+)?  +){1,2}")
+_COLUMNS = re.compile(r" *(?:[^ ]+(?: (?:> )?[^ ]+)?  +){1,2}")
 
 
 def aligned(lines: Sequence[Line]) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 After `run --config db.toml`:
 
-    next     try other patterns of faults: splitbrain sweep --config db.toml --budget 5m
+    next     try other fault mixes: splitbrain sweep --config db.toml --budget 5m
 
 A step promises only what the planner would do with the words of that command.
 """
@@ -105,9 +105,7 @@ def first_sweep(origin: Origin) -> list[Row]:
     if sweep is None:
         return []
     kinds = [kind for kind in sweep.kinds() if kind.why_skipped is None]
-    return [
-        step("try other patterns of faults" if len(kinds) > 1 else "try more seeds", origin.sweep_command())
-    ]
+    return [step("try other fault mixes" if len(kinds) > 1 else "try more seeds", origin.sweep_command())]
 
 
 def step(action: str, command: str) -> Row:

@@ -61,7 +61,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--verbose",
         action="store_true",
-        help="also print each basic check, the statistics, and the remedy for each gap",
+        help="also print each basic check, the statistics, and how to cover what was not tested",
     )
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -154,7 +154,7 @@ def _next_step(result: Night, args: argparse.Namespace) -> list[Row]:
     for finding in result.findings:
         if finding.state == "not-reproduced" and finding.accepted is None and finding.saved is not None:
             confirm = command("confirm", from_here(finding.saved.directory))
-            return [next_steps.step("run the remaining trials of a saved failure", confirm)]
+            return [next_steps.step("finish the reruns of a saved failure", confirm)]
 
     has_unknown_runs = any(campaign.unclear for campaign in result.campaigns)
     has_open_findings = any(finding.valid != "valid" for finding in result.findings)
@@ -175,7 +175,7 @@ def _next_step(result: Night, args: argparse.Namespace) -> list[Row]:
 
 def _prune_runs(result: Night, config: Settings) -> None:
     """Prune the stored runs to `artifacts_size`, keeping those that the report refers to."""
-    reported = {Path(finding.run_dir).name for finding in result.findings if finding.run_dir is not None}
+    reported = {Path(finding.report_dir).name for finding in result.findings if finding.report_dir}
     try:
         size = prune.fit(config.artifacts / "runs", config.artifacts_size, reported)
     except SplitbrainError as error:

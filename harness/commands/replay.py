@@ -141,6 +141,11 @@ def main(args: argparse.Namespace) -> int:
                 *other.rows,
             ]
     rows += [one_line(f"note: {note}") for note in notes]
+    if replay.saved is not None and replay.reproduced:
+        from splitbrain.harness.search.nightly import relocation  # noqa: PLC0415 - only for a saved failure
+
+        if (reason := relocation.reason_to_accept(replay.saved)) is not None:
+            rows.append(Row("status", f"accepted in nightly runs: {reason}"))
     steps = _next_steps(replay, source)
     for left_out in replays[len(reports) :]:
         cluster = left_out.plan.config.cluster
@@ -171,7 +176,9 @@ def _next_steps(replay: Replay, source: Path) -> list[Row]:
             return [Row("shrink", f"before your fix: {files.command('shrink', source)}"), confirm]
         return [confirm]
     results = replay.shown.results
-    return [Row("shrink", files.command("shrink", results.run_dir))] if results.failure is not None else []
+    if results.failure is None or replay.shown.plan.is_shrunk:
+        return []
+    return [Row("shrink", files.command("shrink", results.run_dir))]
 
 
 def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], list[str]]:
@@ -226,8 +233,11 @@ def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Con
     notes = [*replay.notes, *_notes_on_stop(execution)]
     if replay.is_run and not is_same_version:
         notes.append(_other_version(recorded_version))
-    if saved is not None and (server_versions := saved.failure.versions(summarize(execution).server_version)):
-        notes.append(server_versions)
+    if saved is not None:
+        server_version = summarize(execution).server_version
+        is_news = saved.failure.commit or server_version != saved.failure.server_version
+        if is_news and (versions := saved.failure.versions(server_version)):
+            notes.append(versions)
     compared = [line for note in original.notes for line in one_message(note).split("\n")]
     rows: list[Line] = [Row("" if number else "compared", line) for number, line in enumerate(compared)]
     rows += [f"note: {one_message(note)}" for note in notes]

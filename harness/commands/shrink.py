@@ -26,7 +26,7 @@ from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError
 from splitbrain.harness.report import summary
-from splitbrain.harness.report.artifacts import present
+from splitbrain.harness.report.artifacts import present_shrunk
 from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress, positions_to
@@ -124,11 +124,7 @@ def main(args: argparse.Namespace) -> int:
             new_dir = stack.enter_context(new_run(directory, reduction.plan))
             run = execute if plan.config.subject_kind.has_system else subject_of(plan.config).execute
             execution = run(reduction.plan, new_dir, QuietProgress())
-        if (
-            plan.config.subject_kind.has_system
-        ):  # any other subject has already written its timeline and HTML report
-            store.save(execution.run_dir, files.STORY, reduction.story)
-            present(execution)
+        present_shrunk(execution, reduction.story)
         if args.verbose:
             console.print_plain("", reduction.story)
         else:

@@ -316,7 +316,7 @@ def _settings(args: argparse.Namespace) -> tuple[Resolved, Resolved, str]:
     resolved = resolve(None, overlay(in_file, given), defaults=DEFAULTS)
     whole = suite.config.replace(**{name: getattr(resolved.config, name) for name in resolved.explicit})
     shared = ", for all suites" if night.other_suites - {suite.name} else ""
-    budget = f"; a night's budget is {night.budget_s:g} s{shared}"
+    budget = f"; the nightly budget is {night.budget_s:g} s{shared}"
     return resolved, Resolved(whole, (*suite.explicit, *resolved.explicit)), budget
 
 

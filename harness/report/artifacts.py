@@ -1,11 +1,36 @@
-"""The files of a run directory that are made for people: the plot, the message trace and the page."""
+"""The files of a run directory that are made for people: the plot, the messages and the page."""
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 
+from splitbrain.harness.errors import SetupError
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.store import files
+from splitbrain.harness.store import contents, files, store
+
+FAILURES_MAX = 5  # of one run, whose messages are stored
+
+
+def save_contents(execution: Execution, capture: contents.Capture) -> None:
+    """Store the messages from the causes of a run's failures to their symptoms. A rerun may have made the capture."""
+    from splitbrain.harness.report.timeline import excerpt, messages  # noqa: PLC0415 - only for a failure
+
+    failures = (execution.results.failures or ())[:FAILURES_MAX]
+    if not failures or not capture.segments:
+        return
+    scopes = [excerpt.read(execution.run_dir, failure).scope for failure in failures]
+    keys = sorted({key for scope in scopes for key in scope.keys})
+    start_ns, end_ns = min(scope.start_ns for scope in scopes), max(scope.end_ns for scope in scopes)
+    with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
+        contents.save(execution.run_dir, messages.describe(capture, keys, start_ns, end_ns))
+
+
+def present_shrunk(execution: Execution, story: str) -> None:
+    """Store the timeline of a shrunk run, and `present` that run. A scenario's run has done both already."""
+    if execution.plan.config.subject_kind.has_system:
+        store.save(execution.run_dir, files.STORY, story)
+        present(execution)
 
 
 def present(execution: Execution) -> Execution:

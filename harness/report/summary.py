@@ -50,10 +50,8 @@ def full(execution: Execution) -> list[str]:
 def short(execution: Execution, failure: Failure) -> list[str]:
     """Return what is wrong, the events from cause to symptom, and the other bugs of the run."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
+    table = excerpt.read(execution.run_dir, failure)  # the same rows as in the page and `story.txt`
     lines = _headline(deciding, failure)
-    table = excerpt.read(
-        execution.run_dir, failure
-    )  # the same rows as in the report, the page and `story.txt`
     if not table.is_trivial:
         lines += table.lines()
     lines += _remarks(execution, deciding)[:REMARKS_MAX]

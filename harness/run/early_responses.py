@@ -143,6 +143,7 @@ class _Request:
 
     def __init__(self, invocation: Op, completion: Op, steps: Sequence[Step], nodes: Sequence[str]) -> None:
         self._index = invocation.index
+        self._contacted = completion.node
         self._start_us = invocation.time_ns // 1000
         self._end_us = completion.time_ns // 1000
         self._nodes = frozenset(nodes)
@@ -218,8 +219,12 @@ class _Request:
         """
         candidates = self.knowledge_at_response
         node = max(candidates, key=lambda node: (len(candidates[node].synced), len(candidates[node].heard)))
-        best = candidates[node]
+        most_synced = len(candidates[node].synced & self._nodes)
         most_heard = max(len(knowledge.heard & self._nodes) for knowledge in candidates.values())
+        # The history names the node that answered. The others have only answered other clients at that time.
+        if self._contacted in candidates:
+            node = self._contacted
+        known = candidates[node]
 
         # The `holders` are the nodes known to have the request. `spread_us` is when the first other node heard
         # of it, or began to sync it; at the latest, the end of the operation. A repeated run needs its fault by then.
@@ -227,13 +232,13 @@ class _Request:
         spread_us = self._end_us
         if most_heard < needed:
             kind = Suspicion.UNCONFIRMED_READ if is_read else Suspicion.UNREPLICATED_WRITE
-            holders = best.heard & self._nodes
+            holders = known.heard & self._nodes
             for other, knowledge_over_time in self._known.items():
                 if other not in holders:
                     spread_us = min(spread_us, knowledge_over_time[0].since_us)
-        elif needs_syncs and len(best.synced & self._nodes) < needed:
+        elif needs_syncs and most_synced < needed:
             kind = Suspicion.UNSYNCED_WRITE
-            holders = best.synced & self._nodes
+            holders = known.synced & self._nodes
             # A sync that began before the response may end after it.
             for step in (*self._steps, *self._later_steps):
                 is_sync = step.src == step.dst

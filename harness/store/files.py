@@ -24,6 +24,7 @@ PLOT = "plot.svg"
 PAGE = "report.html"
 TRACE = "trace.json"  # the last messages before a failure
 MESSAGES = "messages.jsonl"  # all messages of nodes that speak Maelstrom's protocol
+CONTENTS = "contents.json"  # on a virtual cluster: excerpts of the messages that led to a failure
 EVENTS = "nodes/events.jsonl"  # the nodes' starts, exits and changes of role
 PERFORMED = "performed.json"  # on real nodes: which planned operation each invocation was
 LOG_TIMES = "log-times.json"  # on real nodes: when the lines of their logs appeared

@@ -16,7 +16,7 @@ from splitbrain.harness.store import files
 _FILES_READ = (
     files.PLAN, files.VERSION, files.HISTORY, files.LOG, files.RESULTS, files.REPORT, files.TRACE, files.MESSAGES,
     files.EVENTS, files.PERFORMED, files.LOG_TIMES, files.STORY, files.FAULTS, files.FAILURE, files.ORIGINAL,
-    files.EXACT, files.EXACT_STORY,
+    files.EXACT, files.EXACT_STORY, files.CONTENTS,
 )  # fmt: skip
 
 

@@ -145,7 +145,7 @@ class StoredSettings(msgspec.Struct, frozen=True):
     background: str = ""
 
     def lines(self) -> list[str]:
-        under = f", under the background {self.background}" if self.background else ""
+        under = f", under the background fault {self.background}" if self.background else ""
         return [
             f"kind of run: {self.kind}{under}",
             f"rate {self.rate_hz:g}/s: {self.reasons.get('rate_hz', 'the default')}",

@@ -90,10 +90,18 @@ class Outage(Stall, frozen=True, kw_only=True, tag="outage"):
     Attributes:
         key: if it concerned only one key, that key.
         no_bound: without `bound_s`, a clause that says why, and how to set one.
+        fault_kind: the kind of `fault`.
     """
 
     key: str = ""
     no_bound: str = ""
+    fault_kind: str = ""
+
+    def brief(self) -> str:
+        """Describe the longest outage for a screen."""
+        cause = f", under {self.fault_kind}" if self.fault_kind else ""
+        bound = "not judged" if self.bound_s is None else f"limit {self.bound_s:g} s"
+        return f"{self.seconds:.1f} s at most{cause} ({bound})"
 
     def subject(self) -> str:
         return f"no {self.kind} of key {self.key} succeeded" if self.key else super().subject()

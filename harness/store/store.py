@@ -16,6 +16,7 @@ STORE/20260102T030405-raft-register-seed7/
     bisect.json     when the failure became inevitable (after `splitbrain bisect`)
     faults.json     the faults of a scenario, for --fault-plan
     messages.jsonl  all messages, of nodes that speak Maelstrom's protocol
+    contents.json   what nodes told each other before a failure (on a virtual cluster)
     nodes/          the nodes' events (events.jsonl), and on real clusters their logs and data
 STORE/latest        a link to the newest run
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.text import printable
 from splitbrain.harness.addons.asyncio.scenario import Ran
 from splitbrain.harness.addons.asyncio.scenario_failure import ExplainedRun
 from splitbrain.harness.definition import plan as plans
@@ -75,7 +76,7 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
     plan = plan_of(config, finished_run.seed, finished_run)
     with files.under_way(run_dir):
         store.save(run_dir, files.PLAN, plans.encode_for(plan, run_dir))
-        store.save(run_dir, files.STORY, failure.text())
+        store.save(run_dir, files.STORY, printable(failure.text()))
         if faults := finished_run.events:
             store.save(run_dir, files.FAULTS, schedule.encode(faults))
         recorder = Recorder(

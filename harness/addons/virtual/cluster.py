@@ -128,6 +128,8 @@ class VirtualCluster(RealCluster):
                 raise SetupError(f"{error}\n{advice}") from None
             raise
         self._is_open = True
+        if (capture := self.machines.traffic.capture) is not None:
+            capture.opened_us, capture.has_secrets = self._loop.opened_ns // 1000, self.machines.has_secrets()
         # Read a node's log whenever the node has run. Polling would give the lines of different nodes the same time.
         for name in self.machines.nodes:
             self.machines.hosts[name].on_output = functools.partial(self._note_output, name)

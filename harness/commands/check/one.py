@@ -35,6 +35,7 @@ from splitbrain.checkers.plugins.own_code import is_place
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
+from splitbrain.harness.store.files import RESULTS
 
 if TYPE_CHECKING:
     from splitbrain.checkers.formats.unpack import Place
@@ -244,7 +245,8 @@ def _with_hints(verdicts: Sequence[Verdict], history: History, model: Model | No
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - only for invalid histories
 
     keys = invalid.failing_keys if invalid.checker == "linearizable" and invalid.keys > 1 else ()
-    notes = hints(history, model, keys, invalid)
+    is_of_run = bool(history.source) and Path(history.source).with_name(RESULTS).exists()
+    notes = hints(history, model, keys, invalid, is_of_run=is_of_run)
     return [replace(other, notes=(*other.notes, *notes)) if other is invalid else other for other in verdicts]
 
 

@@ -217,3 +217,8 @@ SUBJECTS: dict[str, Subject] = {
     QUORUMS: Subject("service by any majority", "a majority had to serve only if it had served before"),
     WORKLOADS: Subject("more workloads", "supported workloads that did not run"),
 }
+
+
+def label_of(kind: str) -> str:
+    """Return what reports call a kind of run, whose name in stored data may not explain itself."""
+    return {"full-runs": "long outages", "rare-crashes": "crashes at rare system calls"}.get(kind, kind)

@@ -108,6 +108,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         avoids_idle_work: whether a run on virtual time leaves out the polls and wake-ups that can show nothing new.
         stops_at_violation: whether a run on virtual time looks for a violation while it runs, so that it can end early.
         keeps_drawn_options: whether a saved failure of real servers keeps the system options that its seed drew.
+        is_shrunk: whether a shrinker has made it, so that a timeline shows the operations that remain.
     """
 
     version: int
@@ -147,6 +148,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     avoids_idle_work: bool = False
     stops_at_violation: bool = False
     keeps_drawn_options: bool = False
+    is_shrunk: bool = False
 
 
 class Conventions(Protocol):

@@ -9,10 +9,12 @@ from collections.abc import Iterator, Sequence
 from html import escape
 
 from splitbrain.harness.report.page.source import LOG_LINES_MAX, Source, moments_s
+from splitbrain.harness.report.timeline.names import NodeNames
 from splitbrain.harness.store.events import Kind
 from splitbrain.harness.store.node_logs import LogLine, nearest
 
 NEAR_LINES = 60  # shown around the failure
+LEAD_S = 1.0  # how long before the first operation of a failure they may begin
 FAILURE = "FAILURE"  # the source of the remark that marks the failure
 
 
@@ -30,16 +32,24 @@ def section(run: Source) -> Iterator[str]:
     )
     if run.verdict != "valid":
         heading = "Near the end of the run" if run.failure_us is None else "From cause to symptom"
-        # Leave out the nodes' lines from the startup (time 0), unless they logged nothing later. Remarks always stay.
-        since_startup = [line for line in lines if line.at_s > 0 or not line.number]
-        has_logs_since_startup = any(line.number for line in since_startup)
         near = nearest(
-            since_startup if has_logs_since_startup else lines,
-            moments_s(run.excerpt, run.failure_us or run.end_us),
-            NEAR_LINES,
+            _candidates(run, lines), moments_s(run.excerpt, run.failure_us or run.end_us), NEAR_LINES
         )
-        yield f'<div id="near"><h3>{heading}</h3>{_table(near)}</div>'
-    yield f'<details><summary>{title}</summary><div class="tall">{_table(lines)}</div></details></section>'
+        body = "<p>The nodes logged nothing in this interval.</p>"
+        if any(line.number for line in near):
+            body = _table(near, run.names)
+        yield f'<div id="near"><h3>{heading}</h3>{body}</div>'
+    yield f'<details><summary>{title}</summary><div class="tall">{_table(lines, run.names)}</div></details></section>'
+
+
+def _candidates(run: Source, lines: Sequence[LogLine]) -> Sequence[LogLine]:
+    """Return the lines that may belong to the failure."""
+    since_startup = [line for line in lines if line.at_s > 0 or not line.number]  # remarks always stay
+    if run.excerpt is not None and run.failure is not None and run.failure.operations:
+        start_s = run.excerpt.scope.start_ns / 1e9 - LEAD_S
+        return [line for line in since_startup if line.at_s >= start_s]
+    # A node that does not work may have said why at its start, and nothing since.
+    return since_startup if any(line.number for line in since_startup) else lines
 
 
 def _remarks(run: Source) -> Iterator[LogLine]:
@@ -59,11 +69,11 @@ def _remarks(run: Source) -> Iterator[LogLine]:
         yield LogLine(run.failure_us / 1e6, FAILURE, 0, "the violation that is reported above")
 
 
-def _table(lines: Sequence[LogLine]) -> str:
+def _table(lines: Sequence[LogLine], names: NodeNames) -> str:
     # The CSS class `lost` colours the row of the failure, and `cause` makes a remark bold.
     rows = (
         f'<tr class="{"lost " * (node == FAILURE)}{"cause" * (not number)}"><td>{at_s:.6f} s</td> '
-        f"<td>{escape(node)}</td> <td>{escape(text)}</td></tr>"
+        f"<td>{escape(names.in_text(node))}</td> <td>{escape(text)}</td></tr>"
         for at_s, node, number, text in lines
     )
     return f"<table>{''.join(rows)}</table>"

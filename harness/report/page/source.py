@@ -41,6 +41,7 @@ from splitbrain.harness.report.page.operations import (
 )
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.excerpt import Excerpt
+from splitbrain.harness.report.timeline.names import NodeNames
 from splitbrain.harness.run.checks.migrations import deaths_of
 from splitbrain.harness.store import files, inevitability, node_logs
 from splitbrain.harness.store.events import Message, Trace
@@ -139,6 +140,11 @@ class Source:
         if self.outcome is None:
             return "running"
         return "unknown" if self.is_changed else self.outcome.verdict
+
+    @property
+    def names(self) -> NodeNames:
+        """The names under which nodes are shown."""
+        return NodeNames.of(self.outcome.facts.roles if self.outcome else {})
 
     @property
     def faults(self) -> Sequence[StoredFault]:

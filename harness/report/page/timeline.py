@@ -65,6 +65,9 @@ def payload(run: Source) -> dict[str, Any]:
     cause_us = None
     if run.failure is not None and run.failure.cause_ns is not None:
         cause_us = run.failure.cause_ns // 1000
+    is_shrunk = run.excerpt is not None and run.excerpt.scope.is_shrunk
+    if run.excerpt is not None and run.excerpt.scope.others:
+        cause_us = run.excerpt.scope.start_ns // 1000
     inevitable_us = None
     if run.inevitability is not None:
         inevitable_us = [round(at_s * 1e6) for at_s in run.inevitability.interval_s]
@@ -76,6 +79,8 @@ def payload(run: Source) -> dict[str, Any]:
         "clipped": is_clipped,
         "event": 0 if run.is_timed else EVENT_US,
         "nodes": node_lanes,
+        "names": run.names.by_node,
+        "shrunk": is_shrunk,
         "words": list(run.operations.strings),
         "keys": list(run.operations.keys),
         "ops": columns,

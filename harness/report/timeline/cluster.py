@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import textwrap
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.verdict.text import printable
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import Config
@@ -26,19 +27,18 @@ from splitbrain.harness.definition.plan.liveness import LivenessRecord
 from splitbrain.harness.definition.plan.search import CLIENT_SETTINGS, nondefault_settings
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
-from splitbrain.harness.report.timeline.operations import describe_call, operation_events
-from splitbrain.harness.report.timeline.text import COUNTED, ROWS_MAX, render
+from splitbrain.harness.report.timeline.operations import describe_call, operation_events, paired
+from splitbrain.harness.report.timeline.text import COUNTED, ROWS_MAX, render, table
 from splitbrain.harness.run.checks.progress import check_liveness
 from splitbrain.harness.run.checks.stale_reads import with_stale_read
 from splitbrain.harness.store.events import Event, Kind, merge
 from splitbrain.harness.store.failure import LIVENESS, Failure
 from splitbrain.harness.store.fault_events import fault_events
 from splitbrain.harness.store.node_events import NodeEvent
-from splitbrain.harness.store.node_logs import LogLine
-from splitbrain.harness.store.quorums import Suspect
 
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
+MESSAGES_SHOWN = 200
 WIDTH = 100
 
 
@@ -54,7 +54,7 @@ class ClusterTimeline:
         crashes: a message for each crashed node.
         liveness: the outcome of the liveness phase; None if the run had none.
         of_nodes: the nodes' events as the run records them.
-        logs: the output of real nodes.
+        opening: the events from cause to symptom of a stored run. Otherwise they are selected from `ops`.
     """
 
     plan: Plan
@@ -66,8 +66,7 @@ class ClusterTimeline:
     crashes: Sequence[str] = ()
     liveness: LivenessRecord | None = None
     of_nodes: Sequence[NodeEvent] = ()
-    logs: Iterable[LogLine] = ()
-    suspects: Sequence[Suspect] = ()
+    opening: excerpt.Excerpt | None = None
 
     def text(self) -> str:
         """Return the content of story.txt."""
@@ -77,19 +76,22 @@ class ClusterTimeline:
             *(check_liveness(self.liveness).lines if self.liveness is not None else ()),
             *self.crashes[:CRASHES_SHOWN],
         ]
-        table = render(self.events())
-        if self.violations and (
-            opening := excerpt.select(
-                self._failure(), self.ops, self.of_nodes, logs=self.logs, suspects=self.suspects
-            ).section()
-        ):
-            table = [*opening, "In detail:", *table]
-        lines = [*self._summary(), "", *table, "", "Failed checks:"]
+        opening = self.opening or excerpt.Excerpt(())
+        if self.opening is None and self.violations:
+            opening = excerpt.select(self._failure(), self.ops, self.of_nodes, is_shrunk=self.plan.is_shrunk)
+        details = render([*map(opening.names.in_event, self.events())])
+        if not opening.is_trivial:
+            details = [*opening.section(), "In detail:", *details]
+        lines = [*self._summary(), "", *details, "", "Failed checks:"]
         lines += [f"  {line}" for line in evidence]
         if self.violations:
             reason = explain(self.violations[0], self.liveness)
             lines += ["", "Explanation:", *_wrap(reason, "  ")]
-        return "\n".join(lines) + "\n"
+        if opening.messages:
+            last = opening.messages[-MESSAGES_SHOWN:]
+            share = f" (the last {len(last)})" if len(last) < len(opening.messages) else ""
+            lines += ["", f"Messages between nodes{share}:", *table(last)]
+        return printable("\n".join(lines) + "\n")
 
     def _failure(self) -> Failure:
         return with_stale_read(self.violations[0], self.ops)
@@ -213,7 +215,7 @@ def _is_of_client(op: Op) -> bool:
 def _last_of_proof(failure: Failure, ops: Sequence[Op]) -> int:
     """Return the index of the wrong result, or of a later final read that contradicts it."""
     ends = (
-        end.index for start, end in _calls(ops) if end and start.final and start.index in failure.operations
+        end.index for start, end in paired(ops) if end and start.final and start.index in failure.operations
     )
     return max([failure.index, *ends])
 
@@ -236,23 +238,10 @@ def _wrap(text: str, indent: str = "") -> list[str]:
     return textwrap.wrap(text, WIDTH, initial_indent=indent, subsequent_indent="  ")
 
 
-def _calls(ops: Sequence[Op]) -> list[tuple[Op, Op | None]]:
-    """Pair each client's invocation with its completion, if it has one."""
-    calls: list[tuple[Op, Op | None]] = []
-    pending: dict[int | str, int] = {}
-    for op in ops:
-        if op.type == "invoke" and isinstance(op.process, int):
-            pending[op.process] = len(calls)
-            calls.append((op, None))
-        elif (index := pending.pop(op.process, None)) is not None:
-            calls[index] = (calls[index][0], op)
-    return calls
-
-
 def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Iterator[Event]:
     """Keep a request only if it is a duplicate, arrives late, or reaches a node that did not send the response."""
     calls = defaultdict(list)
-    for invocation, completion in _calls(ops):
+    for invocation, completion in paired(ops):
         calls[f"c{invocation.process}"].append((invocation, completion))
     deliveries: Counter[tuple[str, str]] = Counter()
     for event in events:
@@ -299,7 +288,7 @@ def _first_elections(events: Sequence[Event], healed_ns: int, end_ns: int) -> li
 def _first_unanswered(ops: Sequence[Op], end_ns: int) -> Iterator[Event]:
     """For each kind of operation, yield the first one without a definite response, and the totals."""
     calls = defaultdict(list)
-    for invocation, completion in _calls(ops):
+    for invocation, completion in paired(ops):
         if completion is not None:
             calls[invocation.f].append((invocation, completion))
     for kind, pairs in calls.items():

@@ -16,6 +16,9 @@ is what happened to that node (`blamed_node`). The remaining rows go to context:
 operations, then the faults that were active during one of them or hit the node that failed, then other faults and
 elections, and last the heals.
 
+A shrunk run also shows its other operations (`scope`), and a virtual cluster what its nodes told each other about the
+failure's key (`messages`). These rows have bounds of their own.
+
 "The interval" runs from the cause (`Failure.start_ns`) to the symptom, the event that reveals the failure
 (`Failure.time_ns`). The process of a client is an int; other lines of the history belong to the nemesis.
 """
@@ -37,11 +40,20 @@ from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.report.timeline import blamed_node
-from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
+from splitbrain.harness.report.timeline import blamed_node, messages
+from splitbrain.harness.report.timeline.names import DETECTION, NodeNames
+from splitbrain.harness.report.timeline.operations import (
+    VIOLATION_MARK,
+    describe_call,
+    describe_completion,
+    paired,
+    process_name,
+)
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
-from splitbrain.harness.report.timeline.text import HEADER, row, truncate
-from splitbrain.harness.store import files, member_requests, node_events, node_logs
+from splitbrain.harness.report.timeline.scope import OPERATIONS_MAX, Scope, has_shrunk_plan, scope_of
+from splitbrain.harness.report.timeline.text import table, truncate
+from splitbrain.harness.store import contents, files, member_requests, node_events, node_logs
+from splitbrain.harness.store.cluster_facts import Facts
 from splitbrain.harness.store.events import NEMESIS, Event, Kind
 from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.store.fault_events import KILLS, FaultJournal, event_id
@@ -52,6 +64,8 @@ from splitbrain.harness.store.results import read_results
 TITLE = "From cause to symptom:"
 ROWS_MAX = 10
 CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there are
+SHRUNK_CONTEXT_ROWS = 10  # the same in a shrunk run, whose faults could not be removed either
+MESSAGE_ROWS, SHRUNK_MESSAGE_ROWS = 8, 36
 VALUE_CHARS, REASON_CHARS = 60, 200
 #: If no fault begins in the interval, one that ended this long before is shown: the nodes may still be recovering.
 RECENT_NS = 250_000_000
@@ -62,21 +76,33 @@ _RANK_CRASH, _RANK_LAST_ELECTION, _RANK_OTHER, _RANK_HEAL = 0, 1, 3, 4
 _OUTAGES = KILLS | {"partition", "pause", "hold", "disk"}
 _WORD = re.compile(r"\w+")
 BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
-DETECTION = "FAILURE"  # the source of a symptom that is no operation
 
 
 class Excerpt(NamedTuple):
-    """Selected events in order of time, and the number of those that were left out."""
+    """Selected events in order of time, and the number of those that were left out.
+
+    Attributes:
+        messages: all that are stored of the interval, of which `events` has those on the failure's key.
+    """
 
     events: Sequence[Event]
     omitted: int = 0
+    scope: Scope = Scope()
+    names: NodeNames = NodeNames()
+    messages: Sequence[Event] = ()
+
+    def plus(self, events: Iterable[Event]) -> Excerpt:
+        """Return it with further rows."""
+        return self._replace(events=sorted([*self.events, *events], key=lambda event: event.time_ns))
 
     def lines(self) -> list[str]:
         """Return the events as a table."""
-        rest = (
-            [f"{'':12}... and {counted(self.omitted, 'more event')} in this interval"] if self.omitted else []
-        )
-        return [HEADER, *map(row, self.events), *rest]
+        lines = table(self.events)
+        if self.omitted:
+            lines.append(f"{'':12}... and {counted(self.omitted, 'more event')} in this interval")
+        if legend := self.names.legend():
+            lines.append(f"{'':12}({legend})")
+        return lines
 
     @property
     def is_trivial(self) -> bool:
@@ -111,6 +137,8 @@ def select(
     rows_max: int = ROWS_MAX,
     logs: Iterable[node_logs.LogLine] = (),
     suspects: Sequence[Suspect] = (),
+    *,
+    is_shrunk: bool = False,
 ) -> Excerpt:
     """Choose the events of a failure.
 
@@ -122,19 +150,27 @@ def select(
             update may exceed it.
         logs: the output of real nodes.
         suspects: the operations without a majority behind them. The last one in the proof gets a row.
+        is_shrunk: whether a shrinker has made the run. `ops` must then be the whole history.
     """
     history = list(ops)
+    scope = scope_of(failure, history, is_shrunk=is_shrunk)
     faults = _faults_before(failure.time_ns, history)
     leaderships = node_events.leaderships(of_nodes)
 
-    proof = _operations(failure, history, NodeRoles(history, of_nodes), leaderships)
+    proof, others = _operations(failure, scope, history, NodeRoles(history, of_nodes), leaderships)
     if not failure.operations or not proof:  # no operation shows the failure
         proof.append(_symptom(failure))
     proof_ns = [event.time_ns for event in proof]
 
-    context = list(_ranked(failure, faults, history, proof_ns, leaderships))
-    context += _leaders(failure, leaderships)
-    suspects_in_proof = [suspect for suspect in suspects if suspect.index in failure.operations]
+    context = list(_ranked(failure, scope, faults, history, proof_ns, leaderships))
+    context += _leaders(failure, scope, leaderships)
+    # A suspect's node is inferred from the times of packets, so it counts only if the history does not contradict it.
+    answering = {start.index: end.node for start, end in paired(history) if end is not None and end.node}
+    suspects_in_proof = [
+        suspect
+        for suspect in suspects
+        if suspect.index in failure.operations and answering.get(suspect.index, suspect.node) == suspect.node
+    ]
     if suspects_in_proof:
         suspect = suspects_in_proof[-1]
         context.append(
@@ -149,6 +185,8 @@ def select(
         context = [ranked for ranked in context if ranked.event not in proof]
     if failure.nodes or failure.update is not None:  # such a proof is always shown in full
         rows_max = max(rows_max, len(proof) + CONTEXT_ROWS_MIN + 1)
+    if is_shrunk:
+        rows_max = max(rows_max, min(len(proof), OPERATIONS_MAX) + SHRUNK_CONTEXT_ROWS + 1)
 
     total = len(proof) + len(context)
     if total <= rows_max:
@@ -178,8 +216,7 @@ def select(
             events.append(event._replace(text=f"{event.text}; until {hidden_heal_ns[event] / 1e9:.3f} s"))
         else:
             events.append(event)
-    events.sort(key=lambda event: event.time_ns)
-    return Excerpt(events, omitted=total - len(events))
+    return Excerpt(events, total - len(events) + scope.omitted, scope).plus(others)
 
 
 def _shortened(proof: list[Event], rows_max: int) -> list[Event]:
@@ -202,23 +239,54 @@ def read(
 
     `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
     """
-    ops = _relevant_lines(run_dir / files.HISTORY, failure)
-    events = node_events.read(run_dir / files.EVENTS)
-    excerpt = select(failure, ops, events, rows_max, node_logs.read(run_dir), suspects_of(run_dir))
-    if inevitable_s is None:
-        return excerpt
-    rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
-    ends = [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
-    ends.append(Event(certain_ns, BISECTION, "the failure is certain"))
-    return excerpt._replace(events=sorted([*excerpt.events, *ends], key=lambda event: event.time_ns))
+    is_shrunk, history, facts = has_shrunk_plan(run_dir), run_dir / files.HISTORY, _facts_of(run_dir)
+    excerpt = select(
+        failure,
+        _all_lines(history) if is_shrunk else _relevant_lines(history, failure),
+        node_events.read(run_dir / files.EVENTS),
+        rows_max,
+        node_logs.read(run_dir),
+        facts.quorums.suspects,
+        is_shrunk=is_shrunk,
+    )
+    excerpt = _with_messages(excerpt, contents.read(run_dir))
+    if inevitable_s is not None:
+        rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
+        ends = [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
+        excerpt = excerpt.plus([*ends, Event(certain_ns, BISECTION, "the failure is certain")])
+    names = NodeNames.of(facts.roles)
+    return excerpt._replace(
+        events=[*map(names.in_event, excerpt.events)],
+        names=names,
+        messages=[*map(names.in_event, excerpt.messages)],
+    )
 
 
-def suspects_of(run_dir: Path) -> Sequence[Suspect]:
+def _with_messages(excerpt: Excerpt, stored: Sequence[contents.Content]) -> Excerpt:
+    """Add the messages on the failure's keys."""
+    scope = excerpt.scope
+    in_interval = [one for one in stored if scope.start_ns <= 1000 * one.sent_us <= scope.end_ns]
+    on_keys = [*map(messages.event, messages.on_keys(in_interval, scope.keys))]
+    shown = _shortened(on_keys, SHRUNK_MESSAGE_ROWS) if scope.is_shrunk else on_keys[-MESSAGE_ROWS:]
+    return excerpt.plus(shown)._replace(
+        omitted=excerpt.omitted + len(on_keys) - len(shown), messages=[*map(messages.event, in_interval)]
+    )
+
+
+def _facts_of(run_dir: Path) -> Facts:
     """Return those of a stored run; none if it has no results."""
     try:
-        return read_results(run_dir).facts.quorums.suspects
+        return read_results(run_dir).facts
     except ConfigError:
-        return ()
+        return Facts()
+
+
+def _all_lines(history: Path) -> Iterator[Op]:
+    """Yield the events of a history, up to any damage."""
+    with contextlib.suppress(OSError, ValueError, HistoryError, RecursionError), open_lines(history) as lines:
+        for line in lines:
+            if not line.startswith(b'{"splitbrain"'):
+                yield msgspec.json.decode(line, type=Op)
 
 
 def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
@@ -252,20 +320,43 @@ def _symptom(failure: Failure) -> Event:
 
 
 def _operations(
-    failure: Failure, ops: Sequence[Op], roles: NodeRoles, leaderships: Sequence[Leadership]
-) -> list[Event]:
-    """Return an event for each operation of the proof: at its completion, or at its invocation if indeterminate."""
-    pending: dict[int | str, Op] = {}
-    proof, events = {*failure.operations, failure.update}, []
-    for op in ops:
-        if op.index in proof:
-            pending[op.process] = op
-        elif (invocation := pending.pop(op.process, None)) is not None:
-            start_s, end_s = invocation.time_ns / 1e9, op.time_ns / 1e9
-            spans_election = any(max(start_s, STARTUP_S) < period.start_s < end_s for period in leaderships)
-            events.append(_operation(invocation, op, failure, roles.describe(op), shows_start=spans_election))
-    events += [_operation(invocation, invocation, failure) for invocation in pending.values()]
-    return sorted(events, key=lambda event: event.time_ns)
+    failure: Failure, scope: Scope, ops: Sequence[Op], roles: NodeRoles, leaderships: Sequence[Leadership]
+) -> tuple[list[Event], list[Event]]:
+    """Return the rows of the proof, and those of a shrunk run's other operations and starts.
+
+    An operation's row is at its completion, or at its invocation if it is indeterminate.
+    """
+    in_proof = {*failure.operations, failure.update}
+    shown = in_proof | scope.others
+    calls = [(start, end or start) for start, end in paired(ops) if start.index in shown]
+    proof: list[Event] = []
+    others: list[Event] = []
+    for invocation, completion in calls:
+        start_s, end_s = invocation.time_ns / 1e9, completion.time_ns / 1e9
+        shows_start = any(max(start_s, STARTUP_S) < period.start_s < end_s for period in leaderships)
+        if scope.is_shrunk and len(calls) <= 2 * OPERATIONS_MAX and _overlaps(invocation, completion, calls):
+            others.append(_start(invocation, completion))
+            shows_start = False
+        event = _operation(
+            invocation, completion, failure, roles.describe(completion), shows_start=shows_start
+        )
+        (proof if invocation.index in in_proof else others).append(event)
+    return sorted(proof, key=lambda event: event.time_ns), others
+
+
+def _overlaps(invocation: Op, completion: Op, calls: Sequence[tuple[Op, Op]]) -> bool:
+    """Whether an operation with a known outcome was in flight together with another."""
+    return completion.type in ("ok", "fail") and any(
+        start is not invocation and start.index < completion.index and invocation.index < end.index
+        for start, end in calls
+    )
+
+
+def _start(invocation: Op, completion: Op) -> Event:
+    call = truncate(describe_call(invocation, invocation.value), 2 * VALUE_CHARS)
+    via = f" (via {completion.node})" if completion.node else ""
+    text = f"[{invocation.index}..{completion.index}] begins: {call}{via}"
+    return Event(invocation.time_ns, process_name(invocation.process), text, Kind.OPERATION)
 
 
 def _operation(
@@ -310,6 +401,7 @@ def _faults_before(end_ns: int, ops: Sequence[Op]) -> list[_Fault]:
 
 def _ranked(
     failure: Failure,
+    scope: Scope,
     faults: Sequence[_Fault],
     ops: Sequence[Op],
     proof_ns: Sequence[int],
@@ -321,7 +413,7 @@ def _ranked(
     """
     faults = [fault for fault in faults if _may_matter(fault, failure)]
     decisive_crashes = _decisive_crashes(failure, faults, proof_ns)
-    earliest_ns = _earliest_ns(failure, faults)
+    earliest_ns = 0 if scope.is_shrunk else _earliest_ns(failure, faults)
     deposing = _deposing(faults, leaderships) if failure.what.startswith(INVARIANT) else []
 
     # The node that gave the wrong answer, or else those that the check blames or its reason names.
@@ -427,7 +519,7 @@ def _member_requests(
     return [_Ranked(_RANK_OTHER, event) for event in outcomes if start_ns <= event.time_ns <= failure.time_ns]
 
 
-def _leaders(failure: Failure, leaderships: Sequence[Leadership]) -> Iterator[_Ranked]:
+def _leaders(failure: Failure, scope: Scope, leaderships: Sequence[Leadership]) -> Iterator[_Ranked]:
     """Yield the last election before the interval, and those in it."""
     leaders = (
         Event(
@@ -440,7 +532,7 @@ def _leaders(failure: Failure, leaderships: Sequence[Leadership]) -> Iterator[_R
         for period in leaderships
     )
     elections = [event for event in leaders if event.time_ns <= failure.time_ns]
-    earlier = sum(event.time_ns <= failure.start_ns for event in elections)
+    earlier = sum(event.time_ns <= scope.start_ns for event in elections)
     # Without the last election, the roles in the rows of operations would seem wrong.
     last_rank = _RANK_LAST_ELECTION if failure.operations and earlier < len(elections) else _RANK_OTHER
     return (

@@ -37,6 +37,28 @@ def operation_events(
             yield Event(op.time_ns, process_name(op.process), text, kinds.get(op.process, Kind.OPERATION))
 
 
+def paired(ops: Iterable[Op]) -> list[tuple[Op, Op | None]]:
+    """Pair each client's invocation with its completion, if it has one."""
+    calls: list[tuple[Op, Op | None]] = []
+    pending: dict[int | str, int] = {}
+    for op in ops:
+        if op.type == "invoke" and isinstance(op.process, int):
+            pending[op.process] = len(calls)
+            calls.append((op, None))
+        elif (index := pending.pop(op.process, None)) is not None:
+            calls[index] = (calls[index][0], op)
+    return calls
+
+
+def keys_of(invocation: Op) -> list[str]:
+    """Return the key of an operation, or those of a transaction's micro-operations."""
+    if invocation.key is not None:
+        return [str(invocation.key)]
+    if invocation.f == "txn" and _micro_operations(invocation.value):
+        return [str(key) for _, key, _ in invocation.value]
+    return []
+
+
 def process_name(process: int | str) -> str:
     """Name a client's process as the history, the checkers and the page do."""
     return f"process {process}"

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.store.events import NEMESIS, Event, Kind
 
-HEADER = "   seconds  source      event"
+SOURCE_CHARS = 10  # the least width of that column
 ROWS_MAX = 70
 COUNTS_SHOWN = 3  # distinct texts in a row of counted events
 TEXT_CHARS = 240
@@ -38,12 +38,23 @@ class _Row(NamedTuple):
 def render(events: Sequence[Event], rows_max: int = ROWS_MAX) -> list[str]:
     """Return a table of the events with about `rows_max` rows at most; whatever is omitted is counted."""
     rows = _without_optional(list(_rows(events)), rows_max)
-    return [HEADER, *_without_middle(rows)] if rows else []
+    return [header(), *_without_middle(rows)] if rows else []
 
 
-def row(event: Event) -> str:
+def table(events: Sequence[Event]) -> list[str]:
+    """Return a table with a row for each event."""
+    width = max([SOURCE_CHARS, *(len(event.source) for event in events)])
+    return [header(width), *(row(event, width) for event in events)]
+
+
+def header(width: int = SOURCE_CHARS) -> str:
+    """Return the first line of a table whose sources have this width."""
+    return f"{'seconds':>10}  {'source':<{width}}  event"
+
+
+def row(event: Event, width: int = SOURCE_CHARS) -> str:
     """Format an event as a row of the table."""
-    return f"{event.time_ns / 1e9:10.6f}  {event.source:<10}  {event.text}"
+    return f"{event.time_ns / 1e9:10.6f}  {event.source:<{width}}  {event.text}"
 
 
 def truncate(text: str, chars: int = TEXT_CHARS) -> str:

@@ -33,6 +33,7 @@ from splitbrain.harness.definition.config.obstacles import (
     Obstacle,
     by_sweep,
     give,
+    label_of,
     other_cluster,
 )
 from splitbrain.harness.run.checks.exercise import Exercise
@@ -127,13 +128,13 @@ def _of_skipped_kinds(exercise: Exercise, untested: Sequence[str]) -> Iterator[G
     for kind, obstacle in exercise.skipped.items():
         depends_on_untested = obstacle.subject in untested  # the subject that this kind needs
         if kind not in aiming_at_untested and not depends_on_untested:
-            kinds_by_obstacle.setdefault(obstacle, []).append(kind)
+            kinds_by_obstacle.setdefault(obstacle, []).append(label_of(kind))
     for obstacle, kinds in kinds_by_obstacle.items():
         if len(kinds) == 1:
-            title = f"the fault pattern {kinds[0]}"
+            title = f"the fault mix {kinds[0]}"
         else:
-            title = f"{len(kinds)} fault patterns such as {kinds[0]}"
-        yield Gap(title, f"no seed had these patterns of faults: {', '.join(kinds)}", obstacle)
+            title = f"{len(kinds)} fault mixes such as {kinds[0]}"
+        yield Gap(title, f"no seed had these fault mixes: {', '.join(kinds)}", obstacle)
 
 
 def _of_missed_faults(exercise: Exercise) -> Iterator[Gap]:

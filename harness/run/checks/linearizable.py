@@ -192,7 +192,7 @@ def check_model(
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - slow to load
 
     # The history is invalid. Add hints at possible causes, then find and name the first violation.
-    cause_hints = tuple(hints(History.of(ops), None))
+    cause_hints = tuple(hints(History.of(ops), None, is_of_run=True))
     verdict = replace(verdict, notes=(*verdict.notes, *cause_hints))
     found = model_anomalies(ops, history or History.of(ops), model, verdict, CONFIGURATIONS_MAX, load_end_ns)
     anomalies, rest = (

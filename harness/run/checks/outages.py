@@ -78,7 +78,13 @@ class Outages:
         if wait := max(self._waits(), key=_length_ns, default=None):
             outages.append(self._with_bound(wait))
         noticeable = [outage for outage in outages if outage.seconds >= OUTAGE_S_MIN]
-        return max(noticeable, key=lambda outage: outage.seconds, default=None)
+        if not noticeable:
+            return None
+        longest = max(noticeable, key=lambda outage: outage.seconds)
+        kinds = (
+            fault.kind for fault in self._record.faults if fault.text and longest.fault.endswith(fault.text)
+        )
+        return replace(longest, fault_kind=next(kinds, ""))
 
     def _waits(self) -> Iterator[_Wait]:
         for kind, spans in self._spans_by_kind.items():

@@ -315,12 +315,14 @@ def pass_lines(figures: Exercise) -> Iterator[Line]:
     outage, stall = figures.longest_outage, figures.longest_stall
     is_known = figures.searched_s >= figures.load_s  # or else the search crashed, or an earlier release ran
     if outage is None:
-        parts: tuple[str, ...] = (f"none of {OUTAGE_S_MIN:g} s or more" if is_known else "not known",)
+        text, details = f"none of {OUTAGE_S_MIN:g} s or more" if is_known else "not known", ""
     else:
-        parts = (outage.summary(), outage.no_bound, "" if is_known else "that of some runs is not known")
-    yield Row("outage", "; ".join(filter(None, parts)), title="longest outage")
+        unknown = "" if is_known else "that of some runs is not known"
+        text = "; ".join(filter(None, (outage.brief(), unknown)))
+        details = "; ".join(filter(None, (outage.summary(), outage.no_bound, unknown)))
+    yield Row("outage", text, title="longest outage", details=details)
     if stall is not None and _is_near_miss(stall) and not (outage and _is_part_of(stall, outage)):
-        no_limit = "" if stall.bound_s else "; no limit applied"
+        no_limit = "" if stall.bound_s else " (not judged)"
         yield f"note: healthy nodes stalled too: {stall.summary()}{no_limit}"
     if figures.follower_wait_s:
         yield (
@@ -328,8 +330,8 @@ def pass_lines(figures: Exercise) -> Iterator[Line]:
             "to forbid that, add `stall_bound_s = SECONDS` to the adapter"
         )
     disruptions = []
-    for kind, (text, noun) in _DISRUPTIONS.items():
+    for kind, (template, noun) in _DISRUPTIONS.items():
         if count := figures.disruptions.get(kind):
-            disruptions.append(text.format(counted(count, noun)))
+            disruptions.append(template.format(counted(count, noun)))
     if disruptions:
         yield f"note: {'; '.join(disruptions)}"

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.definition.config.obstacles import label_of
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.checks import gaps
@@ -61,10 +62,10 @@ def _with_counts(counts: Mapping[str, int]) -> str:
 
 def _reached(figures: Exercise) -> Iterator[str]:
     yield f"profile: {figures.profile}"
-    if figures.kinds:
-        yield f"seeds by pattern of faults: {_with_counts(figures.kinds)}"
+    if by_label := {label_of(name): count for name, count in figures.kinds.items()}:
+        yield f"seeds by fault mix: {_with_counts(by_label)}"
     if figures.backgrounds:
-        yield f"runs by background: {_with_counts(figures.backgrounds)}"
+        yield f"runs by background fault: {_with_counts(figures.backgrounds)}"
     crashed, seen = figures.crashed_sites()
     if seen:
         yield f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}"

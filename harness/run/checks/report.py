@@ -264,7 +264,7 @@ def exactness(facts: Facts) -> list[Line]:
         text = "two runs of this plan had the same history, byte for byte"
         if facts.cut is not None:
             end_s, same_s = facts.cut.end_ms / 1000, facts.cut.same_until_s
-            second_run = f"a second run, cut after {end_s:.1f} s,"
+            second_run = f"a second run, which ended after {end_s:.1f} s,"
             text = f"{second_run} had the same failure, and the same history up to {same_s:.1f} s"
         lines: list[Line] = [Row("exact", text)]
         if facts.fails_on_ext4:

@@ -215,7 +215,7 @@ class NightContext:
     def _done(self) -> str:
         tallies = [campaign.tally for campaign in self.night.campaigns]
         counts = {
-            "recheck": self.recheck_runs,
+            "rerun": self.recheck_runs,
             "basic check": sum(len(tally.checklist.results) for tally in tallies),
             "new seed": sum(tally.seeds for tally in tallies),
             "failure": sum(finding.state in FAILING for finding in self.night.findings),
@@ -238,7 +238,7 @@ class NightContext:
         duration = rough_duration(seconds)
         is_over = time.monotonic() + seconds > self.time_at(1.0)
         remark = ", more than --budget allows" if is_over else ""
-        return f"{counted(count, 'more trial')} must pass, which at a first guess takes {duration}{remark}"
+        return f"{counted(count, 'more rerun')} must pass, which at a first guess takes {duration}{remark}"
 
     def _write_evidence(self) -> None:
         """Save the record of each failure that was rechecked or seen, if it has changed since it was last written."""

@@ -9,11 +9,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.text import printable
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
+from splitbrain.harness.report.artifacts import present_shrunk
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.run.checks.signature import Signature
 from splitbrain.harness.run.progress import positions_to
@@ -67,7 +68,9 @@ class Examiner:
         )
         if recheck.saved.repeatable_plan.config.time_limit_s == cut_s:  # it could be written
             recheck.update_record(events_sha256=recorded.events_sha256)
-        recheck.finding.notes.append(f"its plan was cut from {ran.config.time_limit_s:g} s to {cut_s:.1f} s")
+        recheck.finding.details.append(
+            f"its plan was shortened from {ran.config.time_limit_s:g} s to {cut_s:.1f} s"
+        )
 
     def reduce(self, rechecks: Sequence[Recheck]) -> None:
         """Look for the exact form of each real failure, and shrink what no earlier nightly run has."""
@@ -160,18 +163,21 @@ class Examiner:
         activity = f"shrinking {finding.signature} on {plan.config.cluster} for up to {seconds:.0f} s"
         self._context.show_progress(activity)
         try:
-            with (
-                scratch.temporary("shrink") as directory,
-                positions_to(
-                    lambda position: self._context.show_progress(f"{activity}, an attempt is {position}")
-                ),
+            with positions_to(
+                lambda position: self._context.show_progress(f"{activity}, an attempt is {position}")
             ):
-                start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
+                start, stored = self._start_of_shrinking(recheck, plan)
                 reduction = subject_of(plan.config).shrink(start, seconds, stored, finding.signature)
                 is_kept = False
                 is_interrupted = reduction is not None and reduction.is_interrupted
                 if reduction is not None and (reduction.search.cases or not (stored or is_interrupted)):
                     is_kept = self._keep_reduction(recheck, name, plan, reduction)
+                if (
+                    reduction
+                    and reduction.execution
+                    and str(reduction.execution.run_dir) != finding.story_dir
+                ):
+                    store.discard(reduction.execution.run_dir)
         except (ConfigError, SetupError) as error:  # the other suites must still run
             self._context.night.add_problem(f"failure {finding.name} was not shrunk: {error}")
             return
@@ -181,7 +187,7 @@ class Examiner:
         if is_interrupted:
             raise KeyboardInterrupt
         if not is_kept:
-            finding.notes.append(
+            finding.details.append(
                 f"not shrunk on {plan.config.cluster}: the search found no smaller plan with this failure"
             )
         if is_final:
@@ -196,8 +202,8 @@ class Examiner:
         result: Result | None
         if reduction.execution is not None:
             result = summarize_in_full(reduction.execution)
-        else:
-            result = self._run(recheck, reduction.plan)
+        else:  # `explain` stores a simulated run
+            result = self._run(recheck, reduction.plan, keep=plan.config.repeatability != "exact")
         if result is None:
             return False
         admitted = improvement.admit(recheck.saved, result, is_accepted=finding.is_accepted_by_folder)
@@ -210,8 +216,11 @@ class Examiner:
         )
         self._context.triage.list_signatures(recheck, result)
         recheck.record_original(result)  # replays are compared with this run
-        if name is FormName.BEST:
-            finding.story = reduction.story
+        # A deterministic copy of a real failure explains more, since it has the messages between the nodes.
+        if name is FormName.EXACT or not recheck.saved.form(FormName.EXACT).story:
+            finding.story, finding.story_dir = reduction.story, result.run_dir
+            if reduction.execution is not None:
+                present_shrunk(reduction.execution, reduction.story)
         return True
 
     def _run_jobs(
@@ -232,17 +241,16 @@ class Examiner:
             self._context.note_other_bugs([recheck], task, result)
             yield recheck, task, result
 
-    def _run(self, recheck: Recheck, plan: Plan) -> Result | None:
-        """Run a plan without storing it; None if the nightly run starts no more runs."""
-        job = recheck, replace(trials.task_of(plan), keep=False)
-        results = [result for _, _, result in self._run_jobs([job], is_parallel=False)]
+    def _run(self, recheck: Recheck, plan: Plan, *, keep: bool = False) -> Result | None:
+        """Run a plan, and with `keep` store its failure; None if the nightly run starts no more runs."""
+        job = recheck, replace(trials.task_of(plan), keep=keep)
+        results = [result for _, _, result in self._run_jobs([job], is_parallel=False, keep=keep)]
         return results[0] if results else None
 
-    def _start_of_shrinking(
-        self, recheck: Recheck, plan: Plan, directory: Path
-    ) -> tuple[Plan, StoredRun | None]:
+    def _start_of_shrinking(self, recheck: Recheck, plan: Plan) -> tuple[Plan, StoredRun | None]:
         """Return the plan to shrink and, for real servers, a run of it. A stored one saves running it once more."""
         kind, run_dir = plan.config.cluster_kind, recheck.finding.run_dir
+        directory = Path(self._context.suites[recheck.finding.suite].config.store)
         if kind.is_simulated or plan is not recheck.saved.plan:
             return plan, None
         ran = plans.read(Path(run_dir, files.PLAN), allow_code=True) if run_dir else None
@@ -277,7 +285,8 @@ class Examiner:
                 )
             elif result.run_dir is None:
                 self._context.night.add_problem(f"failure {finding.name}: {result.evidence[-1]}")
-            elif not finding.story:
+            elif finding.story_dir is not None or not finding.story:  # the story is not yet that of this plan
+                finding.story_dir = None
                 finding.story = subject_of(task.config).timeline(recheck.saved.plan, finding.signature)
                 if not recheck.saved.story:
                     state = recheck.saved.form(FormName.BEST).state
@@ -332,7 +341,7 @@ def story_of(result: Result) -> str:
         return ""
     failure = _stored_failure(result.run_dir, result.signature)
     timeline = excerpt.read(Path(result.run_dir), failure).section() if failure else []
-    return "".join(f"{line}\n" for line in (*timeline, *result.evidence))
+    return printable("".join(f"{line}\n" for line in (*timeline, *result.evidence)))
 
 
 def _size_text(plan: Plan) -> str:

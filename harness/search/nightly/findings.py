@@ -21,7 +21,7 @@ from typing import Literal, NamedTuple
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config.credentials.masking import mask
-from splitbrain.harness.definition.config.obstacles import Cause
+from splitbrain.harness.definition.config.obstacles import Cause, label_of
 from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.config.requirements import Requirements
 from splitbrain.harness.errors import RefusedCall, Valid
@@ -41,8 +41,6 @@ PROBLEMS_MAX = 100
 #: keys are `Config.repeatability`.
 GUESSED_SECONDS = {"exact": (0.1, 0.03), "checked": (1.5, 0.3), "statistical": (5.0, 1.0)}
 
-TRIAL, WHOLE_SEED, SHORT_SEED, CHECK = "trial", "whole seed", "short seed", "basic check"
-
 State = Literal["new", "known", "back", "not-reproduced", "unclear", "fixed", "passes"]
 FAILING: tuple[State, ...] = ("new", "known", "back")
 
@@ -54,15 +52,6 @@ def rough_duration(seconds: float) -> str:
     ('1 s', '3 min')
     """
     return f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
-
-
-def _noun_of(kind: Kind) -> str:
-    """Return what reports call one run of a kind."""
-    if kind.group != "suite":
-        return TRIAL
-    if kind.is_short:
-        return SHORT_SEED
-    return WHOLE_SEED if kind.is_whole_seed else CHECK
 
 
 class Uncovered(NamedTuple):
@@ -87,6 +76,7 @@ class Finding:
         saved: its entry in the corpus; None if the corpus could not be written.
         seconds: the wall time spent on its runs.
         story: the timeline of the failure, if this nightly run made one.
+        story_dir: the stored run that `story` tells of, if that may be another than `run_dir`.
         command: the command line that repeats the seed that found it, without any stored file.
         accepted: the user's reason to tolerate it (`[accept]` in the settings); None if it counts as a failure.
         is_crash: the failure is a node's crash, so its verdict is unknown rather than invalid.
@@ -95,6 +85,7 @@ class Finding:
         all_kinds: the kinds of trial of its saved plans and of its suite.
         uncovered: the kinds of trial that were given up, by name.
         notes: what has changed since it was measured, and what the user should edit.
+        details: how its plan was made smaller. A screen leaves them out.
         entry: the key of `[accept]` that applies to it, also in `confirm`, where it is not `accepted`.
         is_unfinished: it fails, and the nightly run has ended before its best plan was shrunk and measured.
     """
@@ -120,6 +111,13 @@ class Finding:
     notes: list[str] = field(default_factory=list)
     entry: str | None = None
     is_unfinished: bool = False
+    story_dir: str | None = None
+    details: list[str] = field(default_factory=list)
+
+    @property
+    def report_dir(self) -> str | None:
+        """The stored run whose timeline the reports print, and whose page they link."""
+        return self.story_dir or self.run_dir
 
     @property
     def is_accepted_by_folder(self) -> bool:
@@ -208,21 +206,34 @@ class Finding:
             listed = ", ".join(f'"{signature}"' for signature in self.other_signatures)
             also = f"its run also fails with {listed}; listing this failure in [accept] would cover that too"
             return [*self.notes, also] if listed else self.notes
-        return [*self.notes, *(f"not covered: {name} ({gap.why})" for name, gap in self.uncovered.items())]
+        gaps = (f"not covered: {self._title_of(name)} ({gap.why})" for name, gap in self.uncovered.items())
+        return [*self.notes, *dict.fromkeys(gaps)]
+
+    def _title_of(self, name: str) -> str:
+        """Describe a kind of trial. One that is no longer planned is that of the plan on virtual time."""
+        kind = next((kind for kind in self.all_kinds if kind.name == name), None)
+        if kind is None:
+            return "its plan on virtual time"
+        if kind.group == "suite":
+            return label_of(kind.cut_from or kind.name)
+        return f"{kind.title} on {kind.config.cluster}"
 
     @property
     def coverage(self) -> list[str]:
-        """The `remarks`, and the passing trials of each kind."""
+        """The `details`, the `remarks`, and the trials that have passed."""
         if self.state not in ("not-reproduced", "fixed"):
-            return self.remarks
-        counts: dict[str, list[str]] = {}
+            return [*self.details, *self.remarks]
+        passed, missing = Counter[str](), Counter[str]()
         for kind in self.kinds:
-            if not self.quotas[kind.name]:  # all seeds of this short kind are needed whole
-                continue
-            title = f"{_noun_of(kind)}s on {kind.config.cluster}"
-            quota = f" of {self.quotas[kind.name]} needed" if self.missing(kind) else ""
-            counts.setdefault(title, []).append(f"{kind.name} ({self.passed(kind)}{quota})")
-        return [*self.remarks, *(f"passed {title}: {', '.join(parts)}" for title, parts in counts.items())]
+            if self.quotas[kind.name]:  # else all seeds of this short kind are needed whole
+                title = f"{kind.title} on {kind.config.cluster}"
+                passed[title] += self.passed(kind)
+                missing[title] += self.missing(kind)
+        lines = [*self.details, *self.remarks]
+        for title, count in passed.items():
+            rest = f", and {missing[title]} more must pass" if missing[title] else ""
+            lines.append(f"{counted(count, 'rerun')} passed with {title}{rest}")
+        return lines
 
     @property
     def versions(self) -> str:
@@ -247,52 +258,73 @@ class Finding:
         """How far its trials have come, and what the others take."""
         passed, left = self.evidence.clean, self.needed - self.evidence.clean
         if not left:  # something else keeps it open, such as a new failure of its suite
-            return f"{counted(passed, 'trial')} passed"
+            return f"{counted(passed, 'rerun')} passed"
         duration = rough_duration(sum(map(self.seconds_left, self.kinds)))
         return (
-            f"no trial has failed; {passed} of the {self.needed} that are needed have run, and the other {left} will "
+            f"no rerun has failed; {passed} of the {self.needed} that are needed have run, and the other {left} will "
             f"take about {duration} on one core"
         )
 
     @property
     def _how_fixed(self) -> str:
         """The trials of a fixed failure. The confidence holds only for its saved plans, and not for other seeds."""
-        passed: Counter[str] = Counter()
+        reruns = seeds = checks = 0
         for kind in self.kinds:
-            if not kind.is_option:  # its seeds count for their kinds of run too
-                passed[_noun_of(kind)] += self.passed(kind)
+            if kind.group != "suite":
+                reruns += self.passed(kind)
+            elif kind.is_option:  # its seeds count for their kinds of run too
+                continue
+            elif kind.is_whole_seed or kind.is_short:
+                seeds += self.passed(kind)
+            else:
+                checks += self.passed(kind)
         text = "fixed"
-        if count := passed[TRIAL]:
-            text += (
-                f" (0 of {counted(count, 'trial')} of its saved plans failed, {CONFIDENCE:.0%} confidence)"
-            )
-        others = [counted(passed[noun], noun) for noun in (WHOLE_SEED, SHORT_SEED, CHECK) if passed[noun]]
+        if reruns:
+            text += f" (0 of {counted(reruns, 'rerun')} failed, {CONFIDENCE:.0%} confidence)"
+        counts = {"new seed": seeds, "basic check": checks}
+        others = [counted(count, noun) for noun, count in counts.items() if count]
         return f"{text}; the suite passed {', '.join(others)}" if others else text
 
     @property
     def _why_unclear(self) -> str:
         if not self.why:
-            return "no trial has ended yet"
+            return "no rerun has ended yet"
         return f"its runs had no verdict: {self.why[0] or 'no check gave a reason'}"
 
     @property
-    def status(self) -> str:
-        """Its state in words, with the evidence."""
-        evidence = self.evidence
-        reruns = f"{evidence.reproduced} of {counted(evidence.trials, 'rerun')}"
-        rate = "; replays exactly" * self._replays_exactly
-        rate += f"; with varied timing it recurred in {reruns}" * bool(evidence.trials)
-        text = {
-            "new": f"new{rate}",
-            "known": f"still fails{rate}",
+    def _state_text(self) -> str:
+        return {
+            "new": "new",
+            "known": "still fails",
             "back": "was fixed, and fails again",
             "not-reproduced": f"not yet shown to be fixed: {self._trials_left}",
             "unclear": self._why_unclear,
             "fixed": self._how_fixed,
             "passes": "stays fixed",
         }[self.state]
-        text = "; ".join(filter(None, (text, self.real_cluster, self.exact_form)))
-        return text if self.accepted is None else f"{text}; accepted: {self.accepted}"
+
+    @property
+    def _acceptance(self) -> str:
+        if self.accepted is not None:
+            return f"accepted: {self.accepted}"
+        return "accepted in nightly runs" if self.entry is not None and self.state in FAILING else ""
+
+    @property
+    def brief_status(self) -> str:
+        """Its state in words, for a screen."""
+        return "; ".join(filter(None, (self._state_text, self._acceptance)))
+
+    @property
+    def status(self) -> str:
+        """Its state in words, with the evidence."""
+        parts = [self._state_text]
+        if self.state in ("new", "known"):
+            if self._replays_exactly:
+                parts.append("replays exactly")
+            if self.evidence.trials:
+                reruns = f"{self.evidence.reproduced} of {counted(self.evidence.trials, 'rerun')}"
+                parts.append(f"with varied timing it recurred in {reruns}")
+        return "; ".join(filter(None, (*parts, self.real_cluster, self.exact_form, self._acceptance)))
 
 
 class SuiteCampaign:
@@ -356,7 +388,7 @@ class SuiteCampaign:
             if names := [check.name for check in checks if check.status == status]:
                 yield f"{len(names)} of {len(checks)} basic checks {outcome} ({', '.join(names)})"
         if kinds := sum(why.cause is Cause.SEEDS for why in self.tally.exercise.skipped.values()):
-            yield f"{counted(kinds, 'pattern')} of faults got no seed"
+            yield f"{counted(kinds, 'fault mix', 'fault mixes')} got no seed"
         yield from map(str, self.tally.cut_runs)
         yield from self.caveats()
 
@@ -364,8 +396,9 @@ class SuiteCampaign:
         """Compare the longest stall with those of earlier nights, if any of them had one."""
         stall = self.tally.exercise.longest_stall
         if self.earlier_stalls_s and self.tally.exercise.load_s and (stall or any(self.earlier_stalls_s)):
-            earlier = ", ".join(f"{seconds:.1f}" if seconds else "-" for seconds in self.earlier_stalls_s)
-            yield f"longest stall by night: {earlier}, and now {stall.seconds if stall else 0:.1f} s"
+            now = f"{stall.seconds:.1f} s" if stall else "none"
+            earlier = counted(len(self.earlier_stalls_s), "earlier nightly run")
+            yield f"longest stall: {now}; in {earlier}, up to {max(self.earlier_stalls_s):.1f} s"
 
     def caveats(self) -> Iterator[str]:
         """Describe what has made its runs weaker than planned."""

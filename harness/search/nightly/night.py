@@ -355,7 +355,7 @@ class _NightRunner:
         is_optional = is_trial and not self._context.confirmation
         runs = self._context.run_jobs(
             jobs,
-            lambda trial, _task: f"a trial ({trial[1].name})",
+            lambda trial, _task: f"a rerun with {trial[1].title}",
             is_parallel=is_parallel,
             is_optional=is_optional,
         )
@@ -382,7 +382,8 @@ class _NightRunner:
         if not recheck.add(kind, task, result, signature, is_trial=is_trial):
             return
         if not was_failing:
-            finding.notes.append(f"it recurred on {kind.config.cluster}, in a run of this kind: {kind.name}")
+            if is_trial:
+                finding.notes.append(f"it recurred on {kind.config.cluster}, with {kind.title}")
             self._on_reproduction(recheck, task, result)
         elif not is_trial:
             recheck.record_original(result)
@@ -402,7 +403,7 @@ class _NightRunner:
             finding.state == "back" or not self._context.confirmation
         ):
             self._night.findings.append(finding)
-        finding.story = story_of(result)
+        finding.story, finding.story_dir = story_of(result), result.run_dir
         if name := recheck.form_to_replace(task):
             state = FormState.REPRODUCED if name is FormName.RECURRENCE else FormState.UNSHRUNK
             self._context.save_form(recheck, name, trials.plan_to_save(task, result), finding.story, state)
@@ -543,7 +544,7 @@ class _NightRunner:
             programs=result.programs, needs_shrinking=True,
             circumstances=tuple(sorted(result.circumstances_of(result.signature))),
         )  # fmt: skip
-        finding.story = story_of(result)
+        finding.story, finding.story_dir = story_of(result), result.run_dir
         finding.notes += (
             f"the accepted failure {other.name} has this signature too, but does not cover it: "
             f"{difference(other, result)}"
@@ -564,7 +565,7 @@ class _NightRunner:
 
     def _keep_run(self, finding: Finding, result: Result) -> None:
         """Keep the directory of a failing run if it is among its finding's first `RUNS_KEPT`."""
-        if finding.count <= RUNS_KEPT:
+        if finding.count <= RUNS_KEPT or result.run_dir == finding.story_dir:
             self._kept_runs.add(result.run_dir)
             finding.run_dir = finding.run_dir or result.run_dir
 

@@ -28,8 +28,7 @@ def sections(night: Night, *, is_verbose: bool = False) -> Iterator[Section]:
         # That an old fix still holds is no news, unless nothing but the saved failures ran.
         is_routine = finding.state == "passes" and not finding.notes and bool(night.campaigns)
         if finding not in failures and (is_verbose or not is_routine):
-            remarks = finding.coverage if is_verbose else finding.remarks
-            yield Section([f"{finding.name}: {finding.status_with_versions}"], remarks)
+            yield Section([finding.name], _status(finding, is_verbose=is_verbose))
 
     for campaign in night.campaigns:
         yield _suite(campaign, is_verbose=is_verbose)
@@ -45,26 +44,27 @@ def sections(night: Night, *, is_verbose: bool = False) -> Iterator[Section]:
         yield Section(notes)
 
 
+def _status(finding: Finding, *, is_verbose: bool) -> list[Line]:
+    """Return a finding's state, and what the user should know or do. `summary.md` has the evidence."""
+    status = finding.status_with_versions if is_verbose else finding.brief_status
+    remarks = finding.coverage if is_verbose else finding.remarks
+    return [Row("status", status), *(Row("", remark) for remark in remarks)]
+
+
 def _failure(finding: Finding, *, shows_timeline: bool, is_verbose: bool) -> Section:
     prose = [f"{finding.name}: {describe(finding.signature)}"]
     if shows_timeline:
         prose += [truncate(line, LINE_CHARS) for line in short_story(finding, TIMELINE_LINES) if line]
-    rows: list[Line] = [Row("status", finding.status_with_versions)]
-    rows += [Row("", note) for note in finding.remarks]
-    if finding.run_dir is not None:
-        rows.append(Row("report", str(from_here(finding.run_dir) / PAGE)))
+    rows = _status(finding, is_verbose=is_verbose)
+    if finding.report_dir is not None:
+        rows.append(Row("report", str(from_here(finding.report_dir) / PAGE)))
     # A failure that was saved can be replayed from its folder, and needs no seed.
     if finding.command and (is_verbose or finding.saved is None):
         rows.append(Row("rerun", finding.command))
     if finding.saved is not None:
         rows.append(Row("replay", command("replay", from_here(finding.saved.directory))))
     if finding.shrink_command:
-        rows.append(
-            Row(
-                "shrink",
-                f"it is not yet fully shrunk and measured; before you fix it, run: {finding.shrink_command}",
-            )
-        )
+        rows.append(Row("shrink", f"before your fix: {finding.shrink_command}"))
     return Section(prose, rows)
 
 

@@ -33,7 +33,7 @@ from splitbrain.harness.store.files import CONFIRMATION, FAILURE
 REMOTE = "origin"
 SUBJECT = "Update the saved failures"
 BODY = (
-    "Saved failures of `splitbrain nightly`, with their evidence. Nightly runs recheck them even before this "
+    "Saved failures of `splitbrain nightly`, with their evidence. Nightly runs rerun them even before this "
     "is merged."
 )
 COMMAND_TIMEOUT_S = 300.0

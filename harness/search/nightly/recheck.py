@@ -76,7 +76,7 @@ class Recheck:
         elif self.failure.state == "open" and self.failure.code != code:
             if clean := self.failure.evidence.clean:
                 finding.notes.append(
-                    f"the code has changed, so its earlier passing trials ({clean}) no longer count"
+                    f"the code has changed, so its earlier passing reruns ({clean}) no longer count"
                 )
             finding.saved = self.saved._replace(failure=replace(self.failure.reopened(), code=code))
         # Without a list of other signatures, the search that left the plan as it was may have followed another bug.
@@ -320,7 +320,7 @@ class Recheck:
             if self._unfired
             else "the calls around its saved failpoints may have changed"
         )
-        self.finding.notes.append(f"{change}; trials aim at nearby calls, and its rate counts as unmeasured")
+        self.finding.notes.append(f"{change}; reruns aim at nearby calls, and how often it recurs is unknown")
         self._plan_trials()
 
     def may_be_same_bug(self, kind: Kind, result: Result) -> bool:

@@ -55,6 +55,17 @@ def may_be_accepted(directory: Path) -> bool:
     return not files or any(folder.name in settings.load_accepted(file).accepted for file in files)
 
 
+def reason_to_accept(saved: Saved) -> str | None:
+    """Return the reason with which `[accept]` lists a saved failure's folder or signature; None if it does not."""
+    with contextlib.suppress(ConfigError):
+        for file in _settings_files(saved.directory.resolve().parent):
+            entries = settings.load_accepted(file)
+            for key in (saved.name, entries.entry_for(saved.failure.signature)):
+                if key in entries.accepted and saved.failure.ended_acceptance != entries.accepted[key]:
+                    return entries.accepted[key]
+    return None
+
+
 def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> Settings:
     """Read the suites of some saved failures, or else all. Without a file, prefer one that keeps its failures there."""
     names = [
@@ -65,7 +76,7 @@ def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> 
     path = file or settings.default_file()
     if file is None and not path.exists():
         raise ConfigError(
-            "confirm rechecks failures that nightly saved, and found no suites here; give --config"
+            "confirm reruns failures that nightly saved, and found no suites here; give --config"
         )
     return settings.read(path, budget=budget, saved_names=names)
 

@@ -51,6 +51,7 @@ from splitbrain.harness.store.files import PAGE, STORY, write_atomically
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
 NIGHTS_MAX = 1_000  # files kept in `nights/`
 STORY_LINES = 30  # shown of a timeline
+TABLE_LINES = 150  # more than its table from cause to symptom has, unless the file was edited
 WHY_LINES = 20  # shown of the checks' output, or of the reasons for unknown verdicts
 LISTED_MAX = 200  # findings of one state
 PAGE_BYTES = 700_000  # for the findings in the summary; see rule 3
@@ -58,7 +59,7 @@ SUMMARY_BYTES_MAX = 1_000_000
 _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknown": "No verdict"}
 _STATE_TITLES = {
     "new": "New failures", "back": "Fixed before, failing again", "known": "Known failures that still fail",
-    "not-reproduced": "Not reproduced, but not yet shown to be fixed",
+    "accepted": "Accepted failures", "not-reproduced": "Not reproduced, but not yet shown to be fixed",
     "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run",
     "passes": "Fixed earlier, and still passing",
 }  # fmt: skip
@@ -200,12 +201,16 @@ def _title(night: Night) -> str:
     return title
 
 
+def _shown_state(finding: Finding) -> str:
+    return "accepted" if finding.accepted is not None and finding.state in FAILING else finding.state
+
+
 def _findings_by_state(findings: Sequence[Finding]) -> list[str]:
     """Return a Markdown section for each state that has findings, within the size that GitHub accepts (rule 3)."""
     lines = []
     bytes_left = PAGE_BYTES
     for state, title in _STATE_TITLES.items():
-        in_state = [finding for finding in findings if finding.state == state]
+        in_state = [finding for finding in findings if _shown_state(finding) == state]
         if not in_state:
             continue
         lines += [f"## {title}", ""]
@@ -234,25 +239,24 @@ def _left_behind(night: Night) -> Iterator[str]:
 
 def totals(night: Night) -> str:
     """Return the counts of failures by state, the number of seeds and the time."""
-    states = [finding.state for finding in night.findings]
+    states = [*map(_shown_state, night.findings)]
     labels = {
         "new": "new",
         "back": "failing again",
         "known": "known",
+        "accepted": "accepted",
         "not-reproduced": "known but not reproduced this time",
         "fixed": "fixed",
     }
     counts = [f"{states.count(state)} {label}" for state, label in labels.items() if state in states]
-    if accepted := sum(
-        finding.accepted is not None and finding.state in FAILING for finding in night.findings
-    ):
-        counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     # A node that exits may have a good reason, so that alone makes a night unknown, and not invalid.
     failing = [finding for finding in night.findings if finding.state in FAILING]
     are_only_exits = failing and all(finding.is_crash for finding in failing)
     noun = "Unexplained exits of nodes, which may be bugs" if are_only_exits else "Failures"
     failures = f"{noun}: {', '.join(counts)}." if counts else "No failure."
+    if set(states) - {"passes"} == {"accepted"}:
+        failures = f"No failure but {states.count('accepted')} accepted."
     missing = sum(len(campaign.missing_checks) for campaign in night.campaigns)
     basics = f" Still missing: {counted(missing, 'basic check')}." if missing else ""
     return f"{failures}{basics} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
@@ -295,10 +299,10 @@ def _status(finding: Finding) -> str:
 
 
 def short_story(finding: Finding, lines_max: int = STORY_LINES) -> list[str]:
-    """Return an excerpt of the timeline of a finding's smallest form, or else the output of its checks."""
+    """Return an excerpt of the timeline of the run whose page a finding links, or else the output of its checks."""
     stories = [finding.story]
-    if finding.saved and finding.state in FAILING:
-        stories = [finding.saved.form(FormName.EXACT).story, finding.story, finding.saved.story]
+    if finding.saved and finding.state in FAILING and finding.report_dir is None:
+        stories += [finding.saved.form(FormName.EXACT).story, finding.saved.story]
     if story := next(filter(None, stories), ""):
         return in_short(story.splitlines(), lines_max)
     return list(finding.why[: min(WHY_LINES, lines_max)])
@@ -309,7 +313,7 @@ def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
     if finding.shrink_command:
         yield (
             finding.shrink_command,
-            "shrinks and measures the failure. Run it before your fix, to keep `confirm` short.",
+            "shrinks the failure, and counts how often it recurs. Run it before your fix, to keep `confirm` short.",
         )
     if finding.saved is not None:
         yield (
@@ -322,8 +326,8 @@ def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
         )
     if finding.command:
         yield finding.command, "reruns the seed that found the failure, and needs no saved files."
-    if finding.run_dir is not None:
-        yield str(from_here(finding.run_dir) / PAGE), "shows the failure in a browser."
+    if finding.report_dir is not None:
+        yield str(from_here(finding.report_dir) / PAGE), "shows the failure in a browser."
 
 
 def in_short(story: Sequence[str], lines_max: int = STORY_LINES) -> list[str]:
@@ -334,10 +338,10 @@ def in_short(story: Sequence[str], lines_max: int = STORY_LINES) -> list[str]:
         # A run that was not shrunk has no explanation. The table is then followed by the verdict of its check.
         rest = story[story.index(excerpt.TITLE) + len(table) + 2 :]
         if explanation := _section(rest, "Explanation:"):
-            return [*table, *explanation][:STORY_LINES]
+            return [*table[:TABLE_LINES], *explanation[:STORY_LINES]]
         # The table shows the operations that a checker has cited. Any other check names the cause and the remedy.
         is_of_checker = bool(rest) and rest[0].startswith("invalid: ")
-        return [*table[:STORY_LINES], *(rest[:1] if is_of_checker else first_and_last(list(rest)))]
+        return [*table[:TABLE_LINES], *(rest[:1] if is_of_checker else first_and_last(list(rest)))]
     head = lines_max * 3 // 5
     tail = lines_max - head - 2  # two lines go to the "..." and the closing note
     return [
@@ -576,7 +580,7 @@ def to_json(night: Night) -> dict[str, Any]:
                     for kind in finding.kinds
                 ],
                 "not_covered": {name: gap.why for name, gap in finding.uncovered.items()},
-                "notes": finding.notes,
+                "notes": [*finding.details, *finding.notes],
                 "accepted": finding.accepted,
                 "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},
                 "command": finding.command,
@@ -586,7 +590,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "runs": finding.count,
                 "why": [_truncated(line) for line in finding.why[:WHY_LINES]],
                 "directory": str(from_here(finding.saved.directory)) if finding.saved is not None else None,
-                "run_dir": finding.run_dir and str(from_here(finding.run_dir)),
+                "run_dir": finding.report_dir and str(from_here(finding.report_dir)),
             }
             for finding in night.findings
         ],

@@ -175,7 +175,7 @@ def task_of(suite: Suite, *, is_long: bool) -> Task:
             explicit += ("time_limit_s",)
     elif config.subject_kind.has_workload and not is_long and timing_of(config) is None:
         config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
-        reasons["time_limit_s"] = "most runs of a night are short"
+        reasons["time_limit_s"] = "most seeds of a nightly run are short"
     return Task(
         Prepared(config, explicit, "search", fit=replace(suite.fit, reasons=reasons)), 0, suite=suite.name
     )

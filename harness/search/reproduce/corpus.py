@@ -249,11 +249,11 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         """Describe what was tested when the failure was found, beside today's server; "" if nothing is known.
 
         >>> FailureRecord(suite="", signature="", since="", found_by="", server_version="1.2").versions("1.3")
-        'found with server 1.2; rechecked with server 1.3'
+        'found with server 1.2; rerun with server 1.3'
         """
         parts = (
             ("found at commit", self.commit), ("found with server", self.server_version),
-            ("rechecked with server", server_version),
+            ("rerun with server", server_version),
         )  # fmt: skip
         return "; ".join(f"{label} {value}" for label, value in parts if value)
 

@@ -165,4 +165,4 @@ def _shows(plan: Plan, signature: Signature) -> bool:
 
 
 def _in_words(rate: Evidence) -> str:
-    return f"{rate.reproduced} of {rate.trials} trials"
+    return f"{rate.reproduced} of {rate.trials} reruns"

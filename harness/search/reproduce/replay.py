@@ -147,7 +147,7 @@ class Replay:
         if self.cut is not None:
             self.plan = cut.at(self.plan, self.cut.end_ms)
             self.notes.append(
-                f"the plan was cut after {self.cut.end_ms / 1000:.1f} s; for all of it, replay {source / files.PLAN}"
+                f"the plan was shortened to {self.cut.end_ms / 1000:.1f} s; for all of it, replay {source / files.PLAN}"
             )
         self._next_plan = self.plan
 
@@ -351,7 +351,7 @@ def forms_of(
         except SplitbrainError as error:
             if notes:
                 raise
-            notes.append(f"the {form} form was not run: {error}")
+            notes.append(f"it was not replayed on {'virtual' if form == 'exact' else 'real'} time: {error}")
     return replays, notes
 
 

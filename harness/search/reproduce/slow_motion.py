@@ -60,6 +60,7 @@ def kinds_of(saved_kinds: Sequence[Kind], suite_kinds: Sequence[Kind], check: st
             _slow_config(kind.config, factor),
             partial(_slow_trial, kind, factor, stated),
             weight=0.0,
+            slowdown=factor,
         )
         for factor in FACTORS
         if factor * kind.config.time_limit_s <= LENGTH_S_MAX

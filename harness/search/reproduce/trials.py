@@ -77,6 +77,7 @@ class Kind(NamedTuple):
         plan: the saved plan that it varies, if any.
         cut_from: if its trials are those of another kind, but cut, the name of that kind.
         seeds: those of the suite from which it takes its trials, unless it takes any.
+        slowdown: in the group `slow`, the factor by which its plan is stretched.
     """
 
     name: str
@@ -87,6 +88,18 @@ class Kind(NamedTuple):
     plan: Plan | None = None
     cut_from: str = ""
     seeds: RunKind | None = None
+    slowdown: int = 1
+
+    @property
+    def title(self) -> str:
+        """What users read. They know one plan of a failure, whichever file it is in; `name` is for stored data."""
+        if self.group == "slow":
+            return f"its plan, {self.slowdown} times slower"
+        if self.plan is not None:
+            return "its plan"
+        if self.group != "suite":
+            return "new seeds of its settings"
+        return "new seeds of the suite" if self.is_whole_seed or self.is_short else "basic checks"
 
     @property
     def is_option(self) -> bool:

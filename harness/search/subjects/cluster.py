@@ -41,7 +41,7 @@ from splitbrain.harness.errors import (
     Valid,
 )
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
-from splitbrain.harness.report.artifacts import present
+from splitbrain.harness.report.artifacts import present, save_contents
 from splitbrain.harness.run.checks import exercise
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.failures import failures_of
@@ -65,7 +65,7 @@ from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.subjects.settings import rerun_command
 from splitbrain.harness.search.subjects.stored_failures import note_stored
 from splitbrain.harness.search.subjects.variation import NARROWING_SETTINGS
-from splitbrain.harness.store import files, node_events, store
+from splitbrain.harness.store import contents, files, node_events, store
 from splitbrain.harness.store.check_kinds import CALIBRATION
 from splitbrain.harness.store.divergence import events_of, events_sha256
 from splitbrain.harness.store.ending import BUDGET_CHECK
@@ -99,7 +99,8 @@ class ClusterSubject:
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory."""
-        execution = self.check_exactness(plan, self._record(plan, run_dir, progress), progress)
+        record = self._record if self.original_sha256 is None else self._record_rerun
+        execution = self.check_exactness(plan, record(plan, run_dir, progress), progress)
         try:
             execution = present(execution)
         except KeyboardInterrupt:
@@ -171,13 +172,23 @@ class ClusterSubject:
     ) -> Execution:
         return execute(plan, run_dir, progress, live=self._generator, deadline=deadline)
 
+    def _record_rerun(
+        self, plan: Plan, run_dir: Path, progress: Progress, deadline: Deadline | None = None
+    ) -> Execution:
+        """Record a plan that has failed before, with what its nodes tell each other."""
+        with contents.capturing() as capture:
+            execution = self._record(plan, run_dir, progress, deadline)
+        save_contents(execution, capture)
+        return execution
+
     def _run_stored(self, plan: Plan, task: Task) -> Result:
         """Run a plan in a run directory, which stays only if it shows something. A proof may follow."""
         self.validate(plan)
         started_s = time.monotonic()
         with UNINTERRUPTED:
             run_dir = store.create(Path(plan.config.store), plan)
-            execution = self._record(plan, run_dir, QuietProgress(), task.deadline)
+            record = self._record_rerun if task.plan is not None and task.keep else self._record
+            execution = record(plan, run_dir, QuietProgress(), task.deadline)
             result = _result_of_task(execution, task)
             proof_plans = _proofs_of(execution, task) if task.may_pass(result) else {}
             is_unexplained = result.valid == "unknown" and not result.is_unreached

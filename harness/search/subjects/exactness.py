@@ -6,6 +6,8 @@ run uses that crash model.
 
 If the run went on long after its failures, the second run is cut soon after them (`harness.search.shrink.cut`). Only if
 that does not repeat them all is the whole plan run again.
+
+The second run also captures what the nodes tell each other. If it repeats the first, that run gets these messages.
 """
 
 from __future__ import annotations
@@ -16,13 +18,14 @@ from msgspec.structs import asdict, replace
 
 from splitbrain.checkers import read_history
 from splitbrain.harness.errors import SetupError
+from splitbrain.harness.report.artifacts import save_contents
 from splitbrain.harness.run.checks.disk import has_strict_only_loss
 from splitbrain.harness.run.checks.signature import signatures
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import Execute, rerun
 from splitbrain.harness.search.shrink import cut, edits
 from splitbrain.harness.search.subjects.environment import environment_of
-from splitbrain.harness.store import divergence, files
+from splitbrain.harness.store import contents, divergence, files
 from splitbrain.harness.store.cluster_facts import Cut
 from splitbrain.harness.store.performed import read_performance
 
@@ -66,7 +69,11 @@ def _repeating_cut(first: Execution, run: Execute | None) -> Cut | None:
 
     same_until_s = (last_ns // 1_000_000 + 1) / 1000
     # A cluster that does not start is reported when the whole plan is tried.
-    with contextlib.suppress(SetupError), rerun(cut.at(plan, end_ms), run=run) as attempt:
+    with (
+        contextlib.suppress(SetupError),
+        contents.capturing() as capture,
+        rerun(cut.at(plan, end_ms), run=run) as attempt,
+    ):
         second = attempt.execution
         first_events, second_events = (
             divergence.before(divergence.events_of(execution.run_dir), same_until_s)
@@ -76,6 +83,7 @@ def _repeating_cut(first: Execution, run: Execute | None) -> Cut | None:
             set(signatures(execution.checks, plan.config.system)) for execution in (first, second)
         )
         if first_events == second_events and first_bugs <= second_bugs:
+            save_contents(first, capture)
             return Cut(end_ms, same_until_s, divergence.events_sha256(second.run_dir))
     return None
 
@@ -92,7 +100,7 @@ def _rerun_on_ext4(first: Execution, run: Execute | None) -> dict[str, bool]:
 
 def _differences(first: Execution, run: Execute | None) -> list[str]:
     """Describe how a second run differs."""
-    with contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as stack, contents.capturing() as capture:
         try:
             second = stack.enter_context(rerun(first.plan, run=run)).execution
         except SetupError as error:
@@ -104,6 +112,7 @@ def _differences(first: Execution, run: Execute | None) -> list[str]:
         elif second.results.signature != first.results.signature:
             difference = f"the history is the same, but the result is: {second.results.signature or 'valid'}"
         else:
+            save_contents(first, capture)
             return []
         return [
             difference,

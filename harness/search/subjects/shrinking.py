@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
+from msgspec import structs
+
 from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
@@ -38,7 +40,7 @@ from splitbrain.harness.search.subjects.base import (
     Reduction,
     StoredRun,
 )
-from splitbrain.harness.store import files, node_events, node_logs, store
+from splitbrain.harness.store import files, store
 from splitbrain.harness.store.failure import INVARIANT, Failure
 from splitbrain.harness.store.performed import performed, read_performance
 from splitbrain.harness.store.results import find_results
@@ -118,22 +120,14 @@ def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
     run_dir, plan = execution.run_dir, execution.plan
     failure = min(execution.results.failures or (), key=lambda candidate: _is_unwanted(candidate, wanted))
     evidence = _evidence(execution.checks, failure, report.check_lines)
-    moments_ns = [event.time_ns for event in excerpt.read(run_dir, failure).events]
+    opening = excerpt.read(run_dir, failure)
+    moments_ns = [event.time_ns for event in opening.events]
     events = [
         *recorded_events(run_dir, with_messages=not plan.config.cluster_kind.is_traced),
         *logged_events(run_dir, moments_ns),
     ]
     ops = read_history(run_dir / files.HISTORY).lines
-    return ClusterTimeline(
-        plan,
-        ops,
-        [failure],
-        events,
-        evidence,
-        of_nodes=node_events.read(run_dir / files.EVENTS),
-        logs=node_logs.read(run_dir),
-        suspects=excerpt.suspects_of(run_dir),
-    ).text()
+    return ClusterTimeline(plan, ops, [failure], events, evidence, opening=opening).text()
 
 
 def _evidence(
@@ -164,7 +158,7 @@ def _in_simulator(
         results = find_results(stored.run_dir)
     default_s = SHRINK_MAELSTROM_S if drivers.by_name(plan.config.system).command else SHRINK_S
     shrunk = simulated.shrink(
-        plan,
+        structs.replace(plan, is_shrunk=True),
         Budget(seconds or default_s),
         stored.report if stored else None,
         history=history,
@@ -181,7 +175,12 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     clusters.check(plan)
     budget = Budget(seconds or SHRINK_REAL_S)
     shrinker = RealNodeShrinker(
-        plan, budget, stored.report, original=original, directory=stored.store, tries=stored.tries
+        structs.replace(plan, is_shrunk=True),
+        budget,
+        stored.report,
+        original=original,
+        directory=stored.store,
+        tries=stored.tries,
     )
     try:
         shrunk = shrinker.shrink()
@@ -192,10 +191,10 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     run = shrinker.best_run
     if run.execution is None:  # no candidate reproduced the failure
         return Reduction(plan, "", shrunk)
-    story = stored_timeline(run.execution, run.violation)
     execution = run.execution
     if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
         execution = exactness.check(execution)
+    story = stored_timeline(execution, run.violation)
     return Reduction(shrunk.case, story, shrunk, execution, run.violation)
 
 

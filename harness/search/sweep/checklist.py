@@ -17,6 +17,7 @@ from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.store.check_kinds import CALIBRATION, check_kind
 
 Status = Literal["passed", "failed", "unknown", "not reached", "skipped", "not run"]
+ACCEPTED = "accepted"  # the reason of a check whose failure the user tolerates
 
 
 class Entry(NamedTuple):
@@ -29,7 +30,13 @@ class Entry(NamedTuple):
     reason: str = ""
     run_dir: str | None = None
 
+    @property
+    def is_accepted(self) -> bool:
+        return self.status == "failed" and self.reason == ACCEPTED
+
     def text(self) -> str:
+        if self.is_accepted:
+            return f"[accepted failure] {self.title}"
         status = "FAILED" if self.status == "failed" else self.status
         rule = f". The rule under test: {self.rule}" if self.status == "failed" and self.rule else ""
         return f"[{status}] {self.title}{self.reason and ': '}{self.reason}{rule}"
@@ -113,7 +120,7 @@ class Checklist:
                 check.title,
                 check.rule if fits else "",
                 "failed",
-                describe(result.signature) if result.signature else "accepted",
+                describe(result.signature) if result.signature else ACCEPTED,
                 result.run_dir,
             )
         if result.valid != "valid":
@@ -128,14 +135,18 @@ class Checklist:
 
     def overview(self) -> Iterator[Row]:
         """Yield one row, which names the checks that did not pass; nothing if the campaign has no checks."""
-        names: dict[Status, list[str]] = {}
+        names: dict[str, list[str]] = {}
         for entry in (entries := self.applicable()):
-            names.setdefault(entry.status, []).append(entry.name)
-        if names:
-            passed = f"{len(names.pop('passed', ()))} of {len(entries)} passed"
-            others = [f"{status}: {', '.join(group)}" for status, group in names.items()]
-            examples = [f"each forced one situation, such as {entry.title}" for entry in entries[1:2]]
-            yield Row("basic checks", "; ".join([passed, *(others or examples)]))
+            names.setdefault("accepted failure" if entry.is_accepted else entry.status, []).append(entry.name)
+        if not names:
+            return
+        passed = len(names.pop("passed", ()))
+        total = f"{passed} of {len(entries)} passed"
+        if "accepted failure" in names:  # few passes would look like a failure
+            total = f"{sum(entry.name in self.results for entry in entries)} of {len(entries)} ran"
+        others = [f"{status}: {', '.join(group)}" for status, group in names.items()]
+        examples = [f"each forced one situation, such as {entry.title}" for entry in entries[1:2]]
+        yield Row("basic checks", "; ".join([total, *(others or examples)]))
 
     def lines(self) -> Iterator[str]:
         """Yield the overview, and a line for each check."""

@@ -168,7 +168,7 @@ def test_a_full_disk_leaves_no_green_report_and_no_ignored_folder(night, tmp_pat
 def test_a_fixed_failure_that_returns_on_a_full_disk_is_open_again(night, tmp_path, monkeypatch):
     assert [night(tmp_path, source).returncode for source in (BROKEN, FIXED)] == [1, 0]
     assert night_on_full_disk(night, tmp_path, BROKEN).returncode == 1
-    assert ": fixed (" in night(tmp_path, FIXED).stdout, "it needed new trials"
+    assert "status   fixed (" in night(tmp_path, FIXED).stdout, "it needed new trials"
     assert night(tmp_path, FIXED).returncode == 0
     assert "Fixed earlier" in (tmp_path / "nightly/summary.md").read_text()
 

@@ -548,8 +548,8 @@ def test_confirm_runs_a_whole_seed_with_each_value_of_an_option(project, monkeyp
     assert {task.draw().config.system_options["mode"] for task in seeds} == set(values)
     assert len(seeds) <= len(values) + 2
     saved_trials = finding.evidence.clean - len(seeds)
-    assert finding.status.startswith(f"fixed (0 of {saved_trials} trials of its saved plans failed, 95% conf")
-    assert finding.status.endswith(f"the suite passed {len(seeds)} whole seeds")
+    assert finding.status.startswith(f"fixed (0 of {saved_trials} reruns failed, 95% conf")
+    assert finding.status.endswith(f"the suite passed {len(seeds)} new seeds")
 
 
 @pytest.mark.integration
@@ -557,7 +557,7 @@ def test_a_confirm_that_is_interrupted_at_once_says_that_no_trial_has_ended(proj
     project.bugs = {"panic"}
     project.night()
     (finding,) = night.confirm(project._start(cancelled_at=1), project.records(), 1, Mock()).findings
-    assert finding.status.startswith("no trial has ended yet")
+    assert finding.status.startswith("no rerun has ended yet")
 
 
 @pytest.mark.integration

@@ -238,7 +238,7 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
 
     done = nights.run(wanted, 2, 1, Mock(), save)
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
-    assert "before you fix it, run: splitbrain shrink " in str([*plain_text.sections(done)])
+    assert "before your fix: splitbrain shrink " in str([*plain_text.sections(done)])
     assert "`splitbrain shrink " in reports.markdown(done)
     assert "valid order" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = map(corpus.read, corpus.directories(wanted.failures))

@@ -258,7 +258,7 @@ def test_a_recheck_shows_the_versions_of_the_server(cli, tmp_path, monkeypatch):
     Path("cached.py").write_text(benchmark.ADAPTER + "    def server_version(self, node): return 2.1\n")
     argv = [sys.executable, "-m", "splitbrain", "replay", file.parent]
     done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=120)
-    assert f"found with server {found_with}; rechecked with server 2.1" in done.stdout
+    assert f"found with server {found_with}; rerun with server 2.1" in done.stdout
 
 
 @pytest.mark.integration

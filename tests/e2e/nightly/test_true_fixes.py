@@ -97,7 +97,7 @@ def test_passing_trials_count_only_for_their_code(cli, red, monkeypatch):
     (red.user / "imported.c").touch()
     red.commit()
     assert (
-        "more trials must pass, which at a first guess takes"
+        "more reruns must pass, which at a first guess takes"
         in cli("confirm", cwd=red.user).stdout.splitlines()[1]
     )
 
@@ -120,9 +120,13 @@ def test_a_bug_that_only_other_runs_of_the_suite_show_is_not_fixed(cli, tmp_path
         tmp_path / "failures", replace(RECORD, signature="linearizable: stale read (raft)"), harmless
     )
     before = {file: file.read_bytes() for file in saved.directory.iterdir()}
-    for kind in ("all profiles|long runs", trials.RECURRENCE):
+    for notes in (
+        ["it recurred on sim, with new seeds of the suite"],
+        [],
+    ):  # then with the plan that it added
         done = cli("confirm", saved.directory, "--json", cwd=tmp_path)
-        assert (done.returncode, done.json["findings"][0]["notes"][-1].split(": ")[-1] in kind) == (1, True)
+        assert done.returncode == 1
+        assert [note for note in done.json["findings"][0]["notes"] if "recurred" in note] == notes
     assert {file: file.read_bytes() for file in before} == before
 
 

@@ -99,7 +99,7 @@ async def test_it(sim):
 
 def first_screen(run_dir):
     text = (run_dir / "report.html").read_text()
-    section = text[text.index("</header>") : text.index('<section id="time"')]
+    section = text[text.index("<header") : text.index('<section id="time"')]
     return html.unescape(re.sub(r"<[^>]+>", " ", section))
 
 

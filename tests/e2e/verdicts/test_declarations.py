@@ -67,7 +67,9 @@ def test_a_slow_request_is_an_outage(run, tmp_path):
     freeze = pause(tmp_path, "n1", stop_ms=2000)
     done = run("Promising", *freeze, "--op-timeout", "5s", "--time-limit", 3, "--rate", 10)
     assert done.returncode == 0, done
-    assert re.search(r"outage +no \w+ succeeded for (0\.[5-9]|1\.0) s", done.stdout), done.stdout
+    assert re.search(r"outage +(0\.[5-9]|1\.0) s at most, under pause \(limit 10 s\)", done.stdout), (
+        done.stdout
+    )
 
 
 def test_a_promise_of_a_majority_is_not_measured_as_a_fixed_primary(run):
@@ -84,7 +86,7 @@ def test_shards_must_be_declared_and_no_declaration_shortens_an_outage(run, tmp_
     done = run(adapter, *pause(tmp_path, "n2"), "--rate", 10)
     assert done.returncode == code, done
     assert ("`serves_with_majority = False`" in done.stdout) == (code == 2)
-    assert code or float(re.search(r"outage +no \w+ of key .* for ([\d.]+) s", done.stdout)[1]) > 10
+    assert code or float(re.search(r"outage +([\d.]+) s at most.* \(not judged\)", done.stdout)[1]) > 10
     assert stored(tmp_path, "results.json")["design"]["has_shards"] == (adapter != "PromisingShards")
 
 

@@ -176,7 +176,7 @@ def test_from_a_red_night_to_a_green_one(cli, inline_workers, monkeypatch):
     suite_with(0)
     unfinished = cli("confirm", "--jobs", 1, "--budget", "1ms")
     assert unfinished.returncode == 2
-    assert "not yet shown to be fixed: no trial has failed; 1 of" in unfinished.stdout
+    assert "not yet shown to be fixed: no rerun has failed; 1 of" in unfinished.stdout
     again = cli("confirm", "--jobs", 1, "--budget", "1ms", "--json").json["findings"][0]
     assert again["evidence"]["clean"] == 1
     done = cli("confirm", "--jobs", 1, "--json")

@@ -16,7 +16,6 @@ from splitbrain.harness.addons.virtual.net.internet import Interface
 from splitbrain.harness.addons.virtual.net.options import Options
 from splitbrain.harness.addons.virtual.net.sender import Sender
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
-from splitbrain.harness.sim.kernel.network import Ports
 from splitbrain.harness.sim.pipe import RETRANSMIT_US_MAX, blocked, drops, transit_us
 
 #: The states, numbered as in TCP_INFO. TIME_WAIT is a closed connection that still holds its port.
@@ -60,7 +59,7 @@ class Connection:
 
     local: Address
     remote: Address
-    ports: Ports
+    ports: tuple[int, int]  # its own, and the peer's
     _peer: Connection
     _binding: Binding
 

@@ -18,7 +18,6 @@ from splitbrain.harness.addons.virtual.net.abi import WRITABLE
 from splitbrain.harness.addons.virtual.net.internet import Internet
 from splitbrain.harness.addons.virtual.net.options import Options
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
-from splitbrain.harness.sim.kernel.network import Ports
 from splitbrain.harness.sim.pipe import RETRANSMIT_US_MAX, RETRY_US_MIN, Pipe, drops
 
 # The defaults of Linux.
@@ -37,7 +36,7 @@ class End(Protocol):
     host: str
     is_remote: bool
     options: Options
-    ports: Ports
+    ports: tuple[int, int]
 
     def window(self) -> int:
         """Return how many more bytes it can receive."""
@@ -205,7 +204,9 @@ class Sender:
         """Remove the oldest segment in flight, and add it to the record of the cluster's traffic."""
         sent_us, data = self._in_flight.popleft()
         label = self._label if data else f"{self._label} close"
-        self._internet.traffic.add(sent_us, self.host, self._peer.host, label, data, is_lost=is_lost)
+        self._internet.traffic.add(
+            sent_us, self.host, self._peer.host, label, data, ports=self._owner.ports, is_lost=is_lost
+        )
 
     # -- `harness.sim.pipe.PipeEnd`
 

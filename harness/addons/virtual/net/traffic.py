@@ -2,6 +2,7 @@
 
 A server may encode a secret in ways that masking cannot recognize, so the journal has no contents: only the port, the
 size and a short checksum of each segment. That is enough to see who talked when, and where two runs diverge.
+Only a rerun of a failure captures contents (`harness.store.contents`).
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.store.contents import Segment, claim_capture
 from splitbrain.harness.store.files import MESSAGES
 from splitbrain.harness.store.quorums import Step
+from splitbrain.nemesis.target import CLIENTS
 
 ROWS_MAX = 1_000_000
 CHECKSUM_MASK = 0xFFFF  # too short to confirm a guess of the contents
@@ -27,17 +30,31 @@ class Traffic:
     Attributes:
         delivered_us: for each sender and receiver, when data last arrived.
         deliveries: for each sender and receiver, how often data has arrived.
+        capture: the contents of the segments between nodes; None unless they are wanted.
     """
 
     def __init__(self, loop: SimLoop) -> None:
         self._loop = loop
         self.delivered_us: dict[tuple[str, str], int] = {}
         self.deliveries: Counter[tuple[str, str]] = Counter()
+        self.capture = claim_capture()
         self._rows: list[tuple[int, int, str, str, str, int, int, bool]] = []
         self._syncs: list[tuple[int, int, str]] = []
 
-    def add(self, sent_us: int, src: str, dst: str, kind: str, data: bytes, *, is_lost: bool = False) -> None:
+    def add(
+        self,
+        sent_us: int,
+        src: str,
+        dst: str,
+        kind: str,
+        data: bytes,
+        *,
+        ports: tuple[int, int],
+        is_lost: bool = False,
+    ) -> None:
         """Record that data has just arrived, or that it was lost. `kind` is a label such as "tcp 2379"."""
+        if self.capture is not None and src != dst and data and CLIENTS not in (src, dst):
+            self.capture.add(Segment(sent_us, self._loop.now_us, src, dst, ports, data, is_lost))
         if src != dst and data and not is_lost:
             self.delivered_us[src, dst] = self._loop.now_us
             self.deliveries[src, dst] += 1

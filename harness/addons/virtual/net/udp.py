@@ -39,9 +39,9 @@ DONT_FRAGMENT_MODES = (2, 3, 4)
 def record(traffic: Traffic, src: str, dst: str, datagram: Datagram, *, is_lost: bool) -> None:
     """Add a datagram to the record of the cluster's traffic, unless it is a refusal."""
     if not datagram.is_refusal:
-        traffic.add(
-            datagram.sent_us, src, dst, f"udp {datagram.destination[1]}", datagram.data, is_lost=is_lost
-        )
+        both_ports = (datagram.source[1], datagram.destination[1])
+        label = f"udp {datagram.destination[1]}"
+        traffic.add(datagram.sent_us, src, dst, label, datagram.data, ports=both_ports, is_lost=is_lost)
 
 
 def deliver(interface: Interface, src: str, datagram: Datagram) -> None:

@@ -6,6 +6,7 @@
  *               start, `took` the latency (-1: never completed), and `from` the index of the invocation in the history.
  *               `key` indexes `keys`; `f`, `asked` (the argument), `answer`, `node` and `error` index `words`.
  *   marked      the invocation indexes of the operations that prove the failure
+ *   names       the role by which a node is shown, if it has one
  *   clients     the number of clients, or 0 if unknown; `packed` may then give [process, lane] pairs
  *   clipped     whether indeterminate operations are drawn only at their start, to save lanes
  *   event       0, or the time between two events if the history has no times of its own
@@ -17,6 +18,7 @@
  *   wrong, cause, inevitable   the times of the failure and its cause, and the interval in which it became certain
  *
  * A failure opens on its proof: the filter then passes only the marked operations. Lanes that a filter empties are hidden.
+ * A run that is `shrunk` opens on all its operations.
  *
  * A lane is the row of one client. Operations narrower than a pixel are drawn once per pixel and lane, unless a later
  * one has a worse outcome. Labels and messages are drawn only if there is room. This keeps long histories fast to draw.
@@ -138,7 +140,7 @@
     setView(at - span * share, at + span * (1 - share));
   };
   function showFailure() {
-    showOnlyProof(true);
+    showOnlyProof(!run.shrunk);
     const times = markedOps.flatMap((i) => [ops.call[i], Math.min(endTimes[i], ops.call[i] + 5e6)]);
     times.push(...[run.wrong, run.cause, ...(run.inevitable || [])].filter(Boolean));
     // A failure inside the nodes has no operations, so include the last few elections before it.
@@ -385,7 +387,7 @@
     ctx.fillRect(0, 0, plotLeft, height);
     ctx.fillStyle = colours.ink;
     kinds.forEach((kind, n) => drawLabel(kind, 2, faultsTop + FAULT_HEIGHT * (n + 0.5), plotLeft - 6, colours.soft));
-    nodes.forEach((name) => drawLabel(name, 2, nodeY(name), plotLeft - 6, colours.ink));
+    nodes.forEach((name) => drawLabel(run.names[name] || name, 2, nodeY(name), plotLeft - 6, colours.ink));
     shownLanes.forEach((lane, n) => drawLabel(`process ${processesInView(lane).join(", ")}`, 2, clientsTop + LANE_HEIGHT * (n + 0.5), plotLeft - 6, colours.ink));
   }
   /** Return the processes that label a lane: those of its marked operations in view, or else of its first one in view. */

@@ -157,4 +157,4 @@ def test_the_report_names_the_background():
     settings = StoredSettings(
         "leases", 1, 1, {}, background_in(plan_of("succession", "background-absence").config)
     )
-    assert settings.lines()[0] == "kind of run: leases, under the background absence"
+    assert settings.lines()[0] == "kind of run: leases, under the background fault absence"

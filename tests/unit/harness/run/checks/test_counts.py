@@ -73,11 +73,11 @@ def test_the_time_of_all_checks_follows_from_their_lengths():
 @pytest.mark.parametrize(
     ("check", "anomaly", "words"),
     [
-        ("linearizable", "stale read", ("A read must see", "is_eventually_consistent")),
-        ("list-append", "G2-item", ("one at a time", "--option model=")),
+        ("linearizable", "stale read", ("A read must see",)),
+        ("list-append", "G2-item", ("one at a time",)),
         ("invariants", "Election Safety", ("at most one leader",)),
         ("mine.py:Mine", "G0", ("Mine found a violation",)),
     ],
 )
-def test_a_broken_promise_is_named_with_the_way_to_a_weaker_one(check, anomaly, words):
+def test_a_broken_promise_is_named(check, anomaly, words):
     assert all(word in broken_promise(check, anomaly) for word in words)

@@ -11,7 +11,7 @@ from splitbrain.harness.report import page, summary
 from splitbrain.harness.search.subjects.shrinking import stored_timeline
 from tests.support.made_up_runs import CASES, sealed_run
 
-HEADINGS = re.compile(r'<h[12]>([^<]*)|<p class="lead">([^<]*)|<li>([^<]*)')
+HEADINGS = re.compile(r'<h[12]>([^<]*)|<p class="lead">([^<]*)(?:</p><p class="rule">([^<]*))?|<li>([^<]*)')
 
 
 def results_lines(run_dir):
@@ -36,7 +36,9 @@ def outputs(case, folder):
             [*summary.evidence(run, is_verbose=False), *layout.aligned(summary.rows(run, is_verbose=False))]
         ),
         "story.txt": stored_timeline(run) if run.results.failures else "",
-        "report.html": "\n".join(map("".join, HEADINGS.findall(page.page_of(run.run_dir)))),
+        "report.html": "\n".join(
+            text for texts in HEADINGS.findall(page.page_of(run.run_dir)) for text in texts if text
+        ),
     }
     return {name: masked(text, run.run_dir).splitlines() for name, text in texts.items()}
 

@@ -266,7 +266,7 @@ def test_a_night_compares_its_longest_stall_with_earlier_ones(tmp_path):
         Backlog(tmp_path).longest_stalls_s("db"),
         Exercise(load_s=40),
     )
-    assert list(campaign.stall_trend()) == ["longest stall by night: -, -, 12.0, and now 0.0 s"]
+    assert list(campaign.stall_trend()) == ["longest stall: none; in 3 earlier nightly runs, up to 12.0 s"]
 
 
 def longest_outage(*arguments, **keywords):
@@ -315,7 +315,12 @@ def test_a_campaign_names_the_basic_check_of_its_longest_outage():
     tally = Tally()
     figures = Exercise(load_s=40, searched_s=40, longest_outage=longest_outage(outage))
     tally.add(Result(0, "valid", exercise=figures, basic_check="elections"))
-    assert "in basic check elections" in next(pass_lines(tally.exercise)).text
+    assert "in basic check elections" in str(next(pass_lines(tally.exercise)))
+
+
+def test_the_screen_gives_an_outage_without_the_reasoning():
+    figures = Exercise(load_s=40, searched_s=40, longest_outage=longest_outage(outage, failover_s=0))
+    assert next(pass_lines(figures)).text == "13.0 s at most (not judged)"
 
 
 def test_a_longer_outage_does_not_hide_an_unjudged_stall():
