@@ -128,3 +128,21 @@ def test_what_is_deployed_is_broken_and_left_as_it_was(file, tmp_path, until_all
     until_all_was_seen(
         once, seen, random="etcd draws its election timeouts, which decide how long it is unavailable"
     )
+
+
+def test_a_failed_assertion_of_a_service_fails_the_run(file, tmp_path):
+    """The service has an ordinary user and a read-only root, and fails only before it is killed."""
+    failure = {"antithesis_assert": {"message": "books balance", "assert_type": "always", "condition": False}}
+    document = json.loads(file.read_text())
+    output = "$$ANTITHESIS_SDK_LOCAL_OUTPUT"
+    start = f"[ -e {output} ] && echo > {output} || echo '{json.dumps(failure)}' > {output}; {START}"
+    document["services"]["db1"] |= {
+        "user": "1234",
+        "read_only": True,
+        "entrypoint": ["sh", "-c", start.replace("=/data", f"={output}.data")],
+    }
+    (copy := tmp_path / "asserting.yaml").write_text(json.dumps(document))
+    run = begin(["--file", str(copy), "--keep-going"], ("db1", "db2", "db3"), tmp_path / "copy")
+    out, errors = run.communicate(timeout=200)
+    assert run.returncode == 1, errors
+    assert "books balance" in (Path(json.loads(out.splitlines()[-1])["run_dir"]) / "report.txt").read_text()

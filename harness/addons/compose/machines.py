@@ -27,7 +27,7 @@ from typing import Any, TypeVar
 
 from docker.models.containers import Container
 
-from splitbrain.harness.addons.compose import isolation
+from splitbrain.harness.addons.compose import assertion_files, isolation
 from splitbrain.harness.addons.compose.bind_copies import BindCopies, copied_sources
 from splitbrain.harness.addons.compose.builds import built_images
 from splitbrain.harness.addons.compose.deployed import Deployed, find_containers, restore, spec_of
@@ -139,6 +139,7 @@ class ComposeMachines(Machines):
         # conditions of services that it has not started.
         for group in self._deployment.start_order():
             await self._compose(project, document, "up", "--no-start", "--no-deps", *group)
+        await self._call("the folders for assertions could not be made", self._prepare_assertions)
         await self._call("the addresses could not be fixed", lambda: self._fix_addresses(project))
         await self._call("cannot read the output of the nodes", self._attach_all)
         await self._compose(project, document, "up", "--detach", "--no-recreate")
@@ -148,10 +149,22 @@ class ComposeMachines(Machines):
         config = self.plan.config
         document = isolation.own_copy(document_of(*config.compose_files), built_images(*config.compose_files))
         isolation.add_aliases(document, self._deployment, container_names(*config.compose_files))
+        assertion_files.add_to(document, self.service.assertions_file)
         if sources := copied_sources(document, *config.compose_files):
             copies = BindCopies(self._client, project.name, sources, Path(config.store))
             isolation.replace_sources(document, copies.source_of)
         return document
+
+    def _prepare_assertions(self) -> None:
+        for container in self._project_containers():
+            assertion_files.prepare(container)
+
+    async def read_assertions(self, node: str) -> bytes | None:
+        if (
+            self._project is None
+        ):  # the file of a container that was running already has those of earlier times
+            return None
+        return await asyncio.to_thread(assertion_files.read, self._deployed_nodes.container(node))
 
     def _fix_addresses(self, project: Project) -> None:
         """Give the project's containers static addresses, which survive restarts."""

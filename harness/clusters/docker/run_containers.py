@@ -322,28 +322,13 @@ class RunContainers:
         """Write a file into a container, running or not."""
         self._containers[node].put_archive("/", archive_of(path, data))
 
-    def get(self, node: str, path: PurePosixPath, size_max_bytes: int = 64 << 20) -> bytes:
+    def get(self, node: str, path: PurePosixPath) -> bytes:
         """Return a file or a directory of a container, running or not, as a tar archive."""
-        archive = bytearray()
-        chunks, _stat = self._command_container(node).get_archive(str(path))
-        for chunk in chunks:
-            archive += chunk
-            if len(archive) > size_max_bytes:
-                raise SetupError(
-                    f"{path} of {node} is larger than {size_max_bytes} bytes; copy it with docker cp"
-                )
-        return bytes(archive)
+        return _archive_from(self._command_container(node), str(path))
 
     def read(self, node: str, path: str) -> bytes | None:
         """Return the contents of a container's file; None if it has none."""
-        try:
-            archive = self.get(node, PurePosixPath(path))
-        except NotFound:
-            return None
-        with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-            member = tar.next()
-            file = tar.extractfile(member) if member is not None and member.isfile() else None
-            return file.read() if file is not None else None
+        return read_file(self._command_container(node), path)
 
     def reach(self) -> ShellReach:
         """Return the object that runs commands in the network namespace of a node."""
@@ -401,3 +386,27 @@ def _environ(pid: int) -> bytes:
         return Path(f"/proc/{pid}/environ").read_bytes()
     except OSError:
         return b""
+
+
+def _archive_from(container: Container, path: str, size_max_bytes: int = 64 << 20) -> bytes:
+    archive = bytearray()
+    chunks, _stat = container.get_archive(path)
+    for chunk in chunks:
+        archive += chunk
+        if len(archive) > size_max_bytes:
+            raise SetupError(
+                f"{path} of {container.name} is larger than {size_max_bytes} bytes; copy it with docker cp"
+            )
+    return bytes(archive)
+
+
+def read_file(container: Container, path: str) -> bytes | None:
+    """Return the contents of a file in a container, running or not; None if it has none."""
+    try:
+        archive = _archive_from(container, path)
+    except NotFound:
+        return None
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        member = tar.next()
+        file = tar.extractfile(member) if member is not None and member.isfile() else None
+        return file.read() if file is not None else None
