@@ -54,15 +54,6 @@ def complete(groups: Sequence[Sequence[str]]) -> Grudge:
     return grudge
 
 
-def isolate(node: str, nodes: Sequence[str]) -> Grudge:
-    """Return the grudge that cuts one node off from all others.
-
-    >>> isolate("n2", ("n1", "n2", "n3"))
-    {'n2': ('n1', 'n3'), 'n1': ('n2',), 'n3': ('n2',)}
-    """
-    return complete(((node,), tuple(other for other in nodes if other != node)))
-
-
 def one_way(deaf: Sequence[str], mute: Sequence[str]) -> Grudge:
     """Return the grudge that drops only the messages from the `mute` nodes to the `deaf` ones.
 

@@ -74,10 +74,6 @@ class RunKind:
     offsets: Sequence[int] = ()
 
     @property
-    def is_basic_check(self) -> bool:
-        return self.group is Group.BASIC
-
-    @property
     def share(self) -> float:
         """Its fraction of the sweep's seeds."""
         return len(self.offsets) / self.cycle

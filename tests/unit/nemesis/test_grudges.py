@@ -52,14 +52,6 @@ def test_complete_is_symmetric_and_keeps_groups_whole(nodes):
     assert all(hears[node] == frozenset(right) for node in right)
 
 
-@settings(deadline=None)
-@given(clusters)
-def test_isolated_node_hears_only_itself_and_the_rest_each_other(nodes):
-    hears = heard(grudges.isolate(nodes[0], nodes), nodes)
-    assert hears[nodes[0]] == {nodes[0]}
-    assert all(hears[node] == frozenset(nodes[1:]) for node in nodes[1:])
-
-
 def test_one_way_has_one_direction_and_never_names_a_node_against_itself():
     assert grudges.one_way(deaf=("a", "b"), mute=("b",)) | {} == {"a": ("b",)}
     rules = grudges.to_ruleset(grudges.one_way(deaf=("a",), mute=("b",)))

@@ -19,7 +19,7 @@ from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan import composition, schedule
 from splitbrain.nemesis.plan.faults import FaultError, Kill, Partition
 from splitbrain.nemesis.plan.impacts import Now, resolve
-from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, FAULTS, default_kinds, kind
+from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, FAULTS, kind
 from splitbrain.nemesis.plan.schedule import kind_of
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
@@ -280,11 +280,6 @@ def test_processes_are_aimed_at_as_in_jepsen(verb):
     effect = resolve(primaries, nodes, Now(leader="n5", primaries=("n2", "n5")))
     assert effect.killed + effect.paused == ("n2", "n5")
     assert len(next(FAULTS[f"{verb}-all"].draw(nodes, Random(1))).nodes) == 7
-
-
-def test_the_default_mix_fits_the_cluster():
-    assert default_kinds(NODES) == DEFAULT_MIX
-    assert default_kinds(("only",)) == ("kill", "pause")
 
 
 def test_an_unknown_kind_gets_a_suggestion():

@@ -18,8 +18,8 @@ from splitbrain.raft.core import (
     TruncateFrom,
 )
 from splitbrain.raft.kv import KeyValue, encode_command
-from splitbrain.raft.storage import MemoryStorage
 from tests.support.invariants import brief, violated_in
+from tests.support.memory_storage import MemoryStorage
 from tests.support.raft_snapshots import restore, snapshot_of
 
 WRITTEN = (SaveHardState(3, "b"), SaveEntries(tuple(Entry(at, 2, EntryKind.NOOP) for at in (1, 2))))

@@ -5,7 +5,7 @@ import pytest
 from splitbrain.raft.api import Cas, Delete, Done, Get, NotLeader, Put, Refused, Request, Unknown
 from splitbrain.raft.core import Options
 from splitbrain.raft.node import Node
-from splitbrain.raft.storage import MemoryStorage
+from tests.support.memory_storage import MemoryStorage
 from tests.support.raft_world import World
 
 

@@ -23,8 +23,7 @@ Final reads
     A plan's final operations run `recovery_s` after all faults are healed. `everywhere` plans one for each node.
 
 Metrics
-    Results include the number of messages between nodes per operation, and operation latencies. A workload with a
-    performance goal lists the relevant metrics in `efficiency`.
+    Results include the number of messages between nodes per operation, and operation latencies.
 
 >>> class Ping(Workload):
 ...     name = "ping"
@@ -94,7 +93,6 @@ class Workload:
         reads: the names of the operations without side effects. If such an operation gets no response, it is recorded
             as ``fail`` instead of ``info``, because indeterminate operations are expensive to check.
         own_options: the options in addition to `COMMON`.
-        efficiency: the metrics that node authors should optimize, by their names in `results.json`.
     """
 
     name = ""
@@ -103,7 +101,6 @@ class Workload:
     faults: tuple[str, ...] = ()
     reads: frozenset[str] = frozenset({"read"})
     own_options: Mapping[str, Option] = {}
-    efficiency: tuple[str, ...] = ()
 
     @property
     def contract(self) -> str:

@@ -27,7 +27,6 @@ class Broadcast(Converging):
             help="the topology that assigns each node its neighbours: grid, line, total, tree, tree2, tree3, tree4",
         )
     }
-    efficiency = ("messages_per_op", "stable_latency")
 
     def begin(self, nodes: Sequence[str], settings: Settings) -> Sequence[tuple[str, Body]]:
         """Return a ``topology`` message for each node, which lists the neighbours of all nodes."""

@@ -8,6 +8,7 @@ from msgspec.structs import asdict, replace
 import splitbrain
 from splitbrain.harness.definition.choices import GIVEN, IMPLIED, Choices
 from splitbrain.harness.definition.config import Config, changed_settings
+from splitbrain.harness.definition.plan.run_table import Group
 from splitbrain.harness.search.nightly import plain_text, reports, schedule
 from splitbrain.harness.search.nightly.findings import Night, SuiteCampaign
 from splitbrain.harness.search.nightly.settings import Suite
@@ -25,7 +26,7 @@ def _any_machine():
 def runs_of(sweep):
     """Yield each basic check, and the first two seeds of each other kind."""
     for kind in sweep.kinds():
-        if kind.is_basic_check and not kind.why_skipped:
+        if kind.group is Group.BASIC and not kind.why_skipped:
             yield kind.name, 0, sweep.for_basic_check(kind.name, 0).choices(0)
         yield from ((kind.name, seed, sweep.choices(seed)) for seed in kind.offsets[:2])
 

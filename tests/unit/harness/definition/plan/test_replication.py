@@ -13,6 +13,7 @@ from splitbrain.harness.definition.config import obstacles
 from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import run_kinds, run_table
 from splitbrain.harness.definition.plan.option_values import low_thresholds
+from splitbrain.harness.definition.plan.run_table import Group
 from splitbrain.harness.definition.plan.sweep import Sweep
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.run.checks import reach
@@ -66,7 +67,7 @@ def kinds_of(sweep):
 
 def runnable_checks(sweep):
     return {
-        kind.name for kind in kinds_of(sweep) if kind.is_basic_check and not kind.why_skipped
+        kind.name for kind in kinds_of(sweep) if kind.group is Group.BASIC and not kind.why_skipped
     } - OF_PROGRESS
 
 
@@ -120,7 +121,7 @@ def test_declarations_and_settings_decide_what_runs(sweep_of, lines, options, ch
     sweep = sweep_of(*lines, **options)
     assert runnable_checks(sweep) == checks
     assert any(changes_leaders(sweep.config_of(seed)) for seed in range(14)) == has_leader_runs
-    of_seeds = [kind for kind in kinds_of(sweep) if not kind.is_basic_check]
+    of_seeds = [kind for kind in kinds_of(sweep) if kind.group is not Group.BASIC]
     assert all(bool(kind.share) != bool(kind.why_skipped) for kind in of_seeds)
     assert sum(kind.share for kind in of_seeds) == pytest.approx(1)
 

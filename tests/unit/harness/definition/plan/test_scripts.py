@@ -10,7 +10,7 @@ from splitbrain.harness.definition.config.model import ScenarioConfig
 from splitbrain.harness.search.subjects.prepare import prepare
 from splitbrain.nemesis.plan.families import FAMILIES, family_of
 from splitbrain.nemesis.plan.faults import Pause
-from splitbrain.nemesis.plan.kinds import BASIC_NAMES, KINDS
+from splitbrain.nemesis.plan.kinds import KINDS, SCRIPTS
 from splitbrain.nemesis.plan.schedule import draw
 from splitbrain.nemesis.plan.timing import Timing
 
@@ -49,7 +49,7 @@ def test_late_votes_need_no_pause_on_real_time(cluster):
     assert any(isinstance(event.fault, Pause) for event in drawn.faults) == (cluster == "virtual")
 
 
-@pytest.mark.parametrize("name", sorted(BASIC_NAMES))
+@pytest.mark.parametrize("name", sorted(name for name in SCRIPTS if name.startswith("basic-")))
 def test_the_fault_of_a_basic_check_is_in_a_family_of_its_category(name):
     family = family_of(name)
     assert family in FAMILIES
