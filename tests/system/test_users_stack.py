@@ -160,8 +160,8 @@ def test_no_command_changes_a_stopped_development_stack(stack, cli):
     stack.write({"app/main.sh": BUGGY})
     expect(1, "run", "--config", "run.toml")
     expect(1, "shrink", "latest", "--budget", "2s")
-    night = expect(1, "nightly", "--budget", "2m", "--jobs", 1, "--seed", 1)
-    assert "also fails on the real cluster compose" in " ".join(night.stdout.split())
+    expect(1, "nightly", "--budget", "2m", "--jobs", 1, "--seed", 1)
+    assert "also fails on the real cluster compose" in (stack.folder / "nightly/summary.md").read_text()
 
     on_compose = ("run", "--config", "run.toml", "--cluster", "compose")
     expect(1, *on_compose)
