@@ -520,7 +520,7 @@ def _member_requests(
 
 
 def _leaders(failure: Failure, scope: Scope, leaderships: Sequence[Leadership]) -> Iterator[_Ranked]:
-    """Yield the last election before the interval, and those in it."""
+    """Yield the last election before the interval, and those in it; in a shrunk run, all up to the symptom."""
     leaders = (
         Event(
             round(period.start_s * 1e9),
@@ -532,10 +532,11 @@ def _leaders(failure: Failure, scope: Scope, leaderships: Sequence[Leadership]) 
         for period in leaderships
     )
     elections = [event for event in leaders if event.time_ns <= failure.time_ns]
-    earlier = sum(event.time_ns <= scope.start_ns for event in elections)
+    earlier = sum(event.time_ns <= failure.start_ns for event in elections)
     # Without the last election, the roles in the rows of operations would seem wrong.
     last_rank = _RANK_LAST_ELECTION if failure.operations and earlier < len(elections) else _RANK_OTHER
+    first = 0 if scope.is_shrunk else max(0, earlier - 1)
     return (
         _Ranked(last_rank if event is elections[-1] else _RANK_OTHER, event)
-        for event in elections[max(0, earlier - 1) :]
+        for event in elections[first:]
     )
