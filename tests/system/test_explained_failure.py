@@ -39,7 +39,9 @@ def test_a_shrunk_run_shows_the_read_that_filled_the_cache_and_what_the_services
     assert "\x1b" not in screen + story + page
 
     text = page.partition("<body>")[2]
-    assert text.index("although process") < text.index('class="rule"') < text.index("is_eventually_consistent")
+    assert (
+        text.index("although process") < text.index('class="rule"') < text.index("is_eventually_consistent")
+    )
     assert "no statistics file" not in text.partition('id="near"')[2].partition("<details>")[0]
 
     assert timeline_of(cli("replay", "latest", cwd=tmp_path).stdout) == rows

@@ -537,6 +537,5 @@ def _leaders(failure: Failure, scope: Scope, leaderships: Sequence[Leadership]) 
     last_rank = _RANK_LAST_ELECTION if failure.operations and earlier < len(elections) else _RANK_OTHER
     first = 0 if scope.is_shrunk else max(0, earlier - 1)
     return (
-        _Ranked(last_rank if event is elections[-1] else _RANK_OTHER, event)
-        for event in elections[first:]
+        _Ranked(last_rank if event is elections[-1] else _RANK_OTHER, event) for event in elections[first:]
     )
