@@ -43,6 +43,7 @@ from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, WW
 from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.words import reread
 
 NAME = "list-append"
 
@@ -81,6 +82,7 @@ class Lists:
             return
         full_lists: dict[Any, list[Any]] = {}  # the whole list, once it has been read
         own_appends: dict[Any, list[Any]] = {}  # appends before the key's first read
+        last_reads: dict[Any, list[Any]] = {}
         for step, (f, key, value) in enumerate(transaction.ops):
             if f == "append":
                 (full_lists if key in full_lists else own_appends).setdefault(key, []).append(value)
@@ -88,11 +90,14 @@ class Lists:
             observed = list(value or ())
             own = own_appends.get(key, [])
             if key in full_lists:
-                if observed != full_lists[key]:
+                if observed != full_lists[key] == last_reads[key]:
+                    message = reread(key, show_value(last_reads[key]), show_value(observed))
+                    self._note("internal", transaction, message)
+                elif observed != full_lists[key]:
                     self._note_internal(transaction, key, observed, full_lists[key], "must be ")
             elif own and observed[-len(own) :] != own:
                 self._note_internal(transaction, key, observed, own, "must end in ")
-            full_lists[key] = list(observed)
+            full_lists[key], last_reads[key] = list(observed), observed
             later_appends = {
                 hashable(step_value)
                 for step_f, step_key, step_value in transaction.ops[step:]

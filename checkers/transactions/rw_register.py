@@ -26,6 +26,7 @@ from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, WW
 from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.words import reread
 
 NAME = "rw-register"
 
@@ -58,6 +59,7 @@ class Registers:
         columns, transaction = self.versions.columns, self.transactions[txn_number]
         latest: dict[int, int] = {}  # for each key, the version that the transaction last read or wrote
         own_versions: set[int] = set()
+        last_reads: dict[int, Any] = {}  # for each key that it has not written since, the value that it read
         read_values = [value for f, _, value in transaction.ops if f == "r"]
         for op in range(columns.op_start[txn_number], columns.op_start[txn_number + 1]):
             # For a read, the version may be `INITIAL`, or `NO_WRITER` if its value was never written.
@@ -65,6 +67,7 @@ class Registers:
             if columns.op_kind[op] != READ:
                 latest[key_number] = version
                 own_versions.add(version)
+                last_reads.pop(key_number, None)
                 continue
             value, key = read_values.pop(0), columns.keys[key_number]
             if key_number in latest and latest[key_number] != version:
@@ -78,8 +81,10 @@ class Registers:
                     f"a transaction read key {key} as {show_value(value)}, but its own earlier operations "
                     f"imply {expected}"
                 )
+                if key_number in last_reads:
+                    message = reread(key, show_value(last_reads[key_number]), show_value(value))
                 self._note("internal", transaction, message)
-            latest[key_number] = version
+            latest[key_number], last_reads[key_number] = version, value
             if version not in own_versions:
                 self._check_external_read(transaction, key, value, version)
 

@@ -112,6 +112,11 @@ def listed(items: Sequence[str], conjunction: str = "and") -> str:
     return f"{', '.join(items[:-1])} {conjunction} {items[-1]}" if len(items) > 1 else "".join(items)
 
 
+def reread(key: object, first: str, second: str) -> str:
+    """Describe two reads of one transaction that differ, with no write of its own between them."""
+    return f"a transaction read key {key} as {first} and then as {second}: a non-repeatable read"
+
+
 def with_model(name: str) -> str:
     """Name the model of a verdict. That of most runs is called after etcd, whatever the database is."""
     return (

@@ -161,6 +161,7 @@ def main(args: argparse.Namespace) -> int:
         is_verbose=args.verbose,
         facts=rows,
         outcome=deciding.outcome,
+        is_identical=bool(deciding.summary["identical"]),
     )
     if args.json:
         fields = ("cluster", "valid", "outcome", "tries", "reproduced", "run_dir")

@@ -19,6 +19,7 @@ from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.failure import Failure
 
 CHECK_LINES_MAX = 7  # shown of a check that names no operation, so that its own lines are the only evidence
+OTHER_ANOMALIES_MAX = 3  # that are defined beside that of the failure
 REMARKS_MAX = 3  # lines about other checks
 EXACTNESS_LINES_MAX = 5  # about whether a second run had the same history
 LINE_CHARS = 1_000  # a line may quote a server's error, and end with the remedy
@@ -64,8 +65,12 @@ def _headline(deciding: Check, failure: Failure) -> list[str]:
         return first_and_last(_lines(deciding))
     if deciding.brief and failure == deciding.failure:
         lines = [deciding.brief[0]]
-        if definition := meaning(failure.check, failure.anomaly):
-            lines.append(f"  {failure.anomaly}: {definition}")
+        # The failure's own anomaly comes last, next to its reason.
+        listed = lines[0].rpartition(" (")[2].removesuffix(")").split(", ")
+        others = [name for name in listed if name != failure.anomaly][:OTHER_ANOMALIES_MAX]
+        for name in (*others, failure.anomaly):
+            if definition := meaning(failure.check, name, with_suffix=name == failure.anomaly):
+                lines.append(f"  {name}: {definition}")
     else:
         lines = [describe(f"{failure.check}: {failure.anomaly} ()")]
     return [*lines, f"  {failure.reason}"]

@@ -44,7 +44,12 @@ def test_a_shrunk_run_shows_the_read_that_filled_the_cache_and_what_the_services
     )
     assert "no statistics file" not in text.partition('id="near"')[2].partition("<details>")[0]
 
-    assert timeline_of(cli("replay", "latest", cwd=tmp_path).stdout) == rows
+    assert "concurrent pairs" not in page
+
+    replayed = cli("replay", "latest", cwd=tmp_path).stdout
+    assert timeline_of(replayed) == rows
+    assert " s of load, no faults, seed " in replayed
+    assert replayed.count("byte for byte") == 1
 
 
 def test_a_run_with_a_secret_stores_no_contents(cli, tmp_path, monkeypatch):

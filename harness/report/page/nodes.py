@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.report.timeline.roles import events_to_show
 from splitbrain.harness.store.node_events import NodeEvent, leaderships, merge, read
 
 
@@ -18,7 +19,7 @@ class Reign(NamedTuple):
     term: int | None
 
 
-def reigns_of(events: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ()) -> list[Reign]:
+def reigns_of(run_dir: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ()) -> list[Reign]:
     """Return the periods of leadership in order.
 
     `deaths` gives each killed node with the time in microseconds, since the events of releases up to 0.3.0 lack kills.
@@ -31,7 +32,7 @@ def reigns_of(events: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ())
             end_us if period.end is None else max(0, round(period.end.at_s * 1e6)),
             period.term,
         )
-        for period in leaderships(merge(read(events), kills))
+        for period in leaderships(merge(events_to_show(run_dir), kills))
     ]
 
 

@@ -225,7 +225,7 @@ class Source:
         if results.faults or results.run_dir:
             yield "faults injected", f"{results.faults:,}"
         if self.is_timed:
-            yield "duration", f"{results.sim_seconds:g} s"
+            yield "duration of the whole run", f"{results.sim_seconds:g} s"
         if availability := results.availability:
             yield "operations answered", f"{availability['share_ok']:.1%}"
             for kind, of_kind in availability.get("by_kind", {}).items():
@@ -240,9 +240,8 @@ class Source:
             yield "longest outage under load", f"{availability['longest_outage_s']:.2f} s"
         if "leader_changes" in exercised:
             yield "leader changes", f"{exercised['leader_changes']:,}"
-        if pairs := exercised.get("concurrent_pairs"):
+        if exercised.get("concurrent_pairs"):
             yield "restarts", f"{exercised.get('restarts', 0):,}"
-            yield "concurrent pairs on one key", f"{exercised.get('contending_pairs', 0) / pairs:.0%}"
         facts = results.facts
         texts = {
             "server version": facts.server_version,
@@ -351,7 +350,7 @@ def read(run_dir: Path) -> Source:
         clients=plan.config.concurrency,
         results=results,
         operations=table,
-        reigns=nodes.reigns_of(run_dir / files.EVENTS, end_us, deaths_of(faults, plan.nodes)),
+        reigns=nodes.reigns_of(run_dir, end_us, deaths_of(faults, plan.nodes)),
         bands=bands_of(faults, end_us / 1e6),
         figures=figures,
         story=_text(run_dir / files.STORY),

@@ -49,8 +49,14 @@ from splitbrain.harness.report.timeline.operations import (
     paired,
     process_name,
 )
-from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
-from splitbrain.harness.report.timeline.scope import OPERATIONS_MAX, Scope, has_shrunk_plan, scope_of
+from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles, events_to_show
+from splitbrain.harness.report.timeline.scope import (
+    OPERATIONS_MAX,
+    Scope,
+    has_shrunk_plan,
+    load_end_ns,
+    scope_of,
+)
 from splitbrain.harness.report.timeline.text import table, truncate
 from splitbrain.harness.store import contents, files, member_requests, node_events, node_logs
 from splitbrain.harness.store.cluster_facts import Facts
@@ -75,6 +81,9 @@ INVARIANT_LEAD_NS = 2_000_000_000
 _RANK_CRASH, _RANK_LAST_ELECTION, _RANK_OTHER, _RANK_HEAL = 0, 1, 3, 4
 _OUTAGES = KILLS | {"partition", "pause", "hold", "disk"}
 _WORD = re.compile(r"\w+")
+_SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
+RESTART_LAG_S = 1.0  # a start this close to the heal of a kill belongs to it
+LOAD_ENDS = "the load ends; later operations check the final state"
 BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
 
 
@@ -100,9 +109,15 @@ class Excerpt(NamedTuple):
         lines = table(self.events)
         if self.omitted:
             lines.append(f"{'':12}... and {counted(self.omitted, 'more event')} in this interval")
-        if legend := self.names.legend():
-            lines.append(f"{'':12}({legend})")
-        return lines
+        legends = (self.span_legend() if self.scope.is_shrunk else "", self.names.legend())
+        return [*lines, *(f"{'':12}({legend})" for legend in legends if legend)]
+
+    def span_legend(self) -> str:
+        """Explain the indexes of operations by the first that has both; "" if none has."""
+        for event in self.events:
+            if event.kind is Kind.OPERATION and (span := _SPAN.match(event.text)):
+                return f"{span[0]} begins at event {span[1]} of the history, and ends at event {span[2]}"
+        return ""
 
     @property
     def is_trivial(self) -> bool:
@@ -154,7 +169,7 @@ def select(
     """
     history = list(ops)
     scope = scope_of(failure, history, is_shrunk=is_shrunk)
-    faults = _faults_before(failure.time_ns, history)
+    faults = _faults_before(failure.time_ns, history, of_nodes)
     leaderships = node_events.leaderships(of_nodes)
 
     proof, others = _operations(failure, scope, history, NodeRoles(history, of_nodes), leaderships)
@@ -163,7 +178,8 @@ def select(
     proof_ns = [event.time_ns for event in proof]
 
     context = list(_ranked(failure, scope, faults, history, proof_ns, leaderships))
-    context += _leaders(failure, scope, leaderships)
+    if len({event.node for event in of_nodes if event.event == "started"}) != 1:  # a lone node has no rival
+        context += _leaders(failure, scope, leaderships)
     # A suspect's node is inferred from the times of packets, so it counts only if the history does not contradict it.
     answering = {start.index: end.node for start, end in paired(history) if end is not None and end.node}
     suspects_in_proof = [
@@ -240,16 +256,20 @@ def read(
     `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
     """
     is_shrunk, history, facts = has_shrunk_plan(run_dir), run_dir / files.HISTORY, _facts_of(run_dir)
+    ops = list(_all_lines(history) if is_shrunk else _relevant_lines(history, failure))
     excerpt = select(
         failure,
-        _all_lines(history) if is_shrunk else _relevant_lines(history, failure),
-        node_events.read(run_dir / files.EVENTS),
+        ops,
+        events_to_show(run_dir),
         rows_max,
         node_logs.read(run_dir),
         facts.quorums.suspects,
         is_shrunk=is_shrunk,
     )
     excerpt = _with_messages(excerpt, contents.read(run_dir))
+    end_ns = load_end_ns(run_dir) if is_shrunk and failure.operations else None
+    if end_ns and any(op.type == "invoke" and end_ns < op.time_ns <= failure.time_ns for op in ops):
+        excerpt = excerpt.plus([Event(end_ns, "TEST", LOAD_ENDS)])
     if inevitable_s is not None:
         rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
         ends = [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
@@ -384,19 +404,32 @@ def _operation(
     )
 
 
-def _faults_before(end_ns: int, ops: Sequence[Op]) -> list[_Fault]:
+def _faults_before(end_ns: int, ops: Sequence[Op], of_nodes: Sequence[node_events.NodeEvent]) -> list[_Fault]:
     journal = FaultJournal()
     faults: dict[str | None, _Fault] = {}
     for op in ops:
         if not isinstance(op.process, int) and op.time_ns <= end_ns and (text := journal.add(op.f, op.value)):
             event, fault_id = Event(op.time_ns, NEMESIS, text), event_id(op.value)
             if fault_id in faults:
-                faults[fault_id].heals.append(event)
+                faults[fault_id].heals.append(_as_restart(event, faults[fault_id].nodes, of_nodes))
             else:
                 hit = op.value.get("hit")
                 nodes = hit if isinstance(hit, list | tuple) else ()
                 faults[fault_id] = _Fault(op.f.removeprefix("start-"), nodes, event, [])
     return [*faults.values()]
+
+
+def _as_restart(heal: Event, nodes: Collection[str], of_nodes: Sequence[node_events.NodeEvent]) -> Event:
+    """A heal only lets killed nodes restart. Say that they do, if their events show it."""
+    started = {
+        event.node
+        for event in of_nodes
+        if event.event == "started" and -0.001 <= event.at_s - heal.time_ns / 1e9 < RESTART_LAG_S
+    }
+    if not nodes or not started.issuperset(nodes):
+        return heal
+    text = heal.text.replace("is allowed to restart", "restarts").replace("are allowed to restart", "restart")
+    return heal._replace(text=text)
 
 
 def _ranked(
@@ -525,7 +558,13 @@ def _leaders(failure: Failure, scope: Scope, leaderships: Sequence[Leadership]) 
         Event(
             round(period.start_s * 1e9),
             period.node,
-            ("is leader" if period.start_s <= (STARTUP_S if period.is_polled else 0) else "becomes leader")
+            (
+                "is seen as leader"
+                if period.is_polled
+                else "is leader"
+                if period.start_s <= 0
+                else "becomes leader"
+            )
             + ("" if period.term is None else f" of term {period.term}"),
             Kind.ELECTION,
         )

@@ -16,10 +16,12 @@ db > api: $2 13   (arrives at 0.0312)
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.store.contents import Capture, Content, Segment
 from splitbrain.harness.store.events import Event, Kind
 
@@ -31,6 +33,8 @@ SLOW_US = 5_000  # from this delay on, a row states the time of arrival
 EXCERPT_CHARS = 96
 HEAD_CHARS, AFTER_KEY_CHARS = 16, 24  # of an excerpt whose key comes late
 ARROW = " > "
+WORD_CHARS_MIN = 3  # shorter text amid binary data is most likely binary too
+_BINARY = "\N{MIDDLE DOT}"
 _ELLIPSIS = "\N{HORIZONTAL ELLIPSIS}"
 _BLANKS, _UNPRINTABLE = re.compile(r"[ \t\r\n]+"), re.compile(r"[^ -~]")
 _BETWEEN_WORDS = re.compile(r"(?:[^0-9A-Za-z-]|-(?![0-9]))+")
@@ -40,8 +44,13 @@ def describe(capture: Capture, keys: Sequence[str], start_ns: int, end_ns: int) 
     """Return what is stored of the messages that were sent in an interval: the last ones, and those on the keys."""
     patterns = {key: _pattern(key) for key in keys}
     unanswered: dict[tuple[str, str, tuple[int, int]], tuple[int, tuple[str, ...]]] = {}  # by direction
+    latest: dict[frozenset[tuple[str, int]], Segment] = {}  # by connection
     found = []
-    for message in _messages(capture, start_ns // 1000, end_ns // 1000):
+    for message in _messages(capture, end_ns // 1000):
+        previous = latest.get(_connection(message))
+        latest[_connection(message)] = message
+        if message.sent_us < start_ns // 1000:
+            continue
         text = message.data.decode("latin-1")
         contained = tuple(key for key, pattern in patterns.items() if pattern.search(text))
 
@@ -52,14 +61,19 @@ def describe(capture: Capture, keys: Sequence[str], start_ns: int, end_ns: int) 
         # A reply expects none: on a pooled connection, the next message would be an unrelated request.
         if contained and not reply_to and not message.is_lost:
             unanswered.setdefault((message.src, message.dst, message.ports), (message.ended_us, contained))
-        found.append((message, contained, reply_to))
+        # The request of a reply may lack the key, as a blocking read of a queue does. A server has the lower port.
+        is_lone_reply = contained and not reply_to and message.ports[0] < message.ports[1]
+        request = previous.data if is_lone_reply and previous and previous.src == message.dst else b""
+        found.append((message, contained, reply_to, request))
 
-    concerned = [number for number, (_, contained, reply_to) in enumerate(found) if contained or reply_to]
+    concerned = [number for number, (_, contained, reply_to, _) in enumerate(found) if contained or reply_to]
     kept = {*_head_and_tail(concerned, STORED_MAX), *range(len(found))[-STORED_MAX:]}
     contents = []
-    for message, contained, reply_to in (found[number] for number in sorted(kept)):
+    for message, contained, reply_to, request in (found[number] for number in sorted(kept)):
         sent_us, ended_us, src, dst, _, data, is_lost = message
         shown = None if capture.has_secrets else _excerpt(data, contained)
+        if shown and (asked := _excerpt(request, ())) and _BINARY not in shown + asked:
+            shown += f"   (in reply to: {truncate(asked, EXCERPT_CHARS // 2)})"
         contents.append(Content(sent_us, ended_us, src, dst, len(data), shown, contained, reply_to, is_lost))
     return contents
 
@@ -75,16 +89,20 @@ def _pattern(key: str) -> re.Pattern[str]:
     return re.compile(f"(?<![0-9A-Za-z]){spelling}(?!{follower})")
 
 
-def _messages(capture: Capture, start_us: int, end_us: int) -> list[Segment]:
-    """Join the segments of the interval into messages, in the order of sending and on the clock of the run."""
+def _connection(segment: Segment) -> frozenset[tuple[str, int]]:
+    return frozenset(zip((segment.src, segment.dst), segment.ports, strict=True))
+
+
+def _messages(capture: Capture, end_us: int) -> list[Segment]:
+    """Join the segments up to a time into messages, in the order of sending and on the clock of the run."""
     messages: list[Segment] = []
     latest: dict[frozenset[tuple[str, int]], tuple[int, Segment]] = {}  # by connection: its place, its start
     for captured in sorted(capture.segments, key=lambda segment: segment.sent_us):
         sent_us, ended_us = captured.sent_us - capture.opened_us, captured.ended_us - capture.opened_us
-        if not start_us <= sent_us <= end_us:
-            continue
+        if sent_us > end_us:
+            break
         segment = captured._replace(sent_us=sent_us, ended_us=ended_us)
-        connection = frozenset(zip((segment.src, segment.dst), segment.ports, strict=True))
+        connection = _connection(segment)
         if connection in latest:
             place, first = latest[connection]
             if _continues(first, segment) and len(messages[place].data) < MESSAGE_BYTES_MAX:
@@ -121,7 +139,17 @@ def _excerpt(data: bytes, keys: Sequence[str]) -> str:
 
 def _without_binary(match: re.Match[str]) -> str:
     """Punctuation beside a binary byte is most likely binary too, such as a tag or a length."""
-    return "\N{MIDDLE DOT}" if _UNPRINTABLE.search(match[0]) else match[0]
+    return _BINARY if _UNPRINTABLE.search(match[0]) else match[0]
+
+
+def _readable(excerpt: str, keys: Sequence[str]) -> str:
+    """Return the text between binary data that is long enough, or is a key, or follows one as its value may."""
+    pieces = [piece.strip() for piece in excerpt.split(_BINARY)]
+    return " ".join(
+        piece
+        for before, piece in itertools.pairwise(["", *pieces])
+        if piece and (len(piece) >= WORD_CHARS_MIN or piece in keys or before in keys)
+    )
 
 
 def on_keys(contents: Iterable[Content], keys: Collection[str]) -> Iterator[Content]:
@@ -136,6 +164,9 @@ def event(content: Content) -> Event:
         text = counted(content.size, "byte")
         if content.keys:
             text += f", with {', '.join(content.keys)}"
+    elif _BINARY in text:
+        words = _readable(text, content.keys)
+        text = f"{counted(content.size, 'byte')}, binary" + (f", with the text: {words}" if words else "")
     delay_us = content.ended_us - content.sent_us
     if content.is_lost:
         text += "   (lost)"

@@ -18,6 +18,7 @@ import msgspec
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
+from splitbrain.harness.report.timeline.roles import events_to_show
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.store import files, member_requests, node_events, node_logs
 from splitbrain.harness.store.events import EVENTS_MAX, Event, Kind, Message
@@ -212,7 +213,7 @@ def recorded_events(run_dir: Path, *, with_messages: bool = True) -> list[Event]
     for message in between_nodes(run_dir / files.MESSAGES) if with_messages else ():
         observer.on_message(*message)
     return [
-        *sorted(_stored_node_events(run_dir / files.EVENTS), key=lambda event: event.time_ns),
+        *sorted(_stored_node_events(run_dir), key=lambda event: event.time_ns),
         *observer.events(),
     ]
 
@@ -227,9 +228,9 @@ def logged_events(run_dir: Path, moments_ns: Sequence[int]) -> list[Event]:
     ]
 
 
-def _stored_node_events(events_file: Path) -> Iterator[Event]:
+def _stored_node_events(run_dir: Path) -> Iterator[Event]:
     """Yield when each node began and ceased to report that it leads, its exits, panics and changes of members."""
-    events = node_events.read(events_file)
+    events = events_to_show(run_dir)
     yield from member_requests.timeline_events(events)
     for at_s, node, event, fields in events:
         if event == "panic":

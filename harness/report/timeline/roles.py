@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import math
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 
 from splitbrain.checkers.history import Op
-from splitbrain.harness.store import node_events
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.store import files, node_events
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.fault_events import event_id
 from splitbrain.harness.store.node_events import Leadership, NodeEvent
+from splitbrain.harness.store.results import read_results
 
 STARTUP_S = 0.05  # by then, the first poll has seen the first leader
 POLL_LAG_S = 0.5  # a node may lead for this long before a poll shows it
@@ -24,6 +28,30 @@ class Role(enum.Enum):
     OTHER = "did not lead"
 
 
+def events_to_show(run_dir: Path) -> list[NodeEvent]:
+    """Return the nodes' events of a stored run, with polled terms only if each of them has one leader."""
+    events = node_events.read(run_dir / files.EVENTS)
+    with contextlib.suppress(ConfigError):
+        if read_results(run_dir).design.get("has_unique_terms") is False:
+            return _without_polled_terms(events)
+    return events
+
+
+def _without_polled_terms(events: Iterable[NodeEvent]) -> list[NodeEvent]:
+    kept = []
+    leaders: set[str] = set()
+    for event in events:
+        if event.event == "leader" and "is_polled" in event.fields:
+            if event.node not in leaders:  # otherwise only its term is new
+                kept.append(event._replace(fields={"is_polled": True}))
+            leaders.add(event.node)
+        else:
+            kept.append(event)
+            if event.event in node_events.ENDS_LEADERSHIP:
+                leaders.discard(event.node)
+    return kept
+
+
 class NodeRoles:
     """The roles in one run. `ops` must have the history's faults, and the operations to be looked up."""
 
@@ -35,7 +63,10 @@ class NodeRoles:
     def describe(self, completion: Op) -> str:
         """Return a clause such as "was cut off and still claimed to lead"; "" if nothing is known."""
         role = self.role_at(completion)
-        return " and ".join(filter(None, ("was cut off" * self._is_cut_off(completion), role and role.value)))
+        text = role.value if role else ""
+        if role and all(period.is_polled for period in self._leaderships):  # it may have changed since a poll
+            text = "was not seen as leader" if role is Role.OTHER else "was last seen as leader"
+        return " and ".join(filter(None, ("was cut off" * self._is_cut_off(completion), text)))
 
     def of_failure(self, failure: Failure) -> Role | None:
         """Return the role of the node that gave the wrong answer. Data that is lost is so on every node."""

@@ -66,16 +66,30 @@ def scope_of(failure: Failure, ops: Sequence[Op], *, is_shrunk: bool) -> Scope:
     return Scope(start_ns, end_ns, keys, is_shrunk=True, others=indexes, omitted=len(remaining) - len(others))
 
 
-class _Plan(msgspec.Struct):
-    """What `has_shrunk_plan` needs of `harness.definition.plan.Plan`."""
+class _Config(msgspec.Struct):
+    time_limit_s: float = 0.0
 
+
+class _Plan(msgspec.Struct):
+    """What a timeline needs of `harness.definition.plan.Plan`."""
+
+    config: _Config = msgspec.field(default_factory=_Config)
     ops: list[msgspec.Raw] = []
     is_shrunk: bool = False
 
 
 def has_shrunk_plan(run_dir: Path) -> bool:
     """Whether a shrinker has made a stored run's plan. Earlier releases do not say so, so any tiny plan counts too."""
+    plan = _plan_of(run_dir)
+    return plan.is_shrunk or 0 < len(plan.ops) <= OPERATIONS_MAX
+
+
+def load_end_ns(run_dir: Path) -> int:
+    """Return when the load of a stored run ends; 0 if that is unknown."""
+    return round(_plan_of(run_dir).config.time_limit_s * 1e9)
+
+
+def _plan_of(run_dir: Path) -> _Plan:
     with contextlib.suppress(OSError, ConfigError, msgspec.MsgspecError):
-        plan = msgspec.json.decode(read_json(run_dir / files.PLAN, "plan", PLAN_BYTES_MAX), type=_Plan)
-        return plan.is_shrunk or 0 < len(plan.ops) <= OPERATIONS_MAX
-    return False
+        return msgspec.json.decode(read_json(run_dir / files.PLAN, "plan", PLAN_BYTES_MAX), type=_Plan)
+    return _Plan()

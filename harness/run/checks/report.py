@@ -243,7 +243,8 @@ def server_lines(facts: Facts) -> list[Line]:
     """Return the versions of the servers, and the data that the run has left on them."""
     lines: list[Line] = []
     if facts.server_version:
-        lines.append(Row("version", facts.server_version, title="server version"))
+        text = f"{facts.server_version}, of the system under test"
+        lines.append(Row("version", text, title="server version", details=facts.server_version))
     # An entry at time 0 is no change during the run.
     changes = [f"{one.node} to {one.version} at {one.at_s:.1f} s" for one in facts.node_versions if one.at_s]
     if changes:

@@ -104,7 +104,7 @@ def test_a_virtual_failure_replays_in_a_clone_and_only_a_fix_confirms_it(cli, pr
     assert (saved["evidence"]["reproduced"] >= 1, saved["needs_shrinking"]) == (True, False)
     assert str(laptop.parent) not in file.read_text()
     for fields, outcome, note in (
-        ({}, "identical", "two runs of this plan"),
+        ({}, "identical", "the same as in the original run"),
         ({"events_sha256": "0"}, "found again", "the source is not known"),
         ({"environment": {"Python": "3.0.1"}}, "found again", "a change of Python (3.0.1, now"),
         ({"events_sha256": ""}, "found again", "cannot be compared"),
@@ -114,7 +114,7 @@ def test_a_virtual_failure_replays_in_a_clone_and_only_a_fix_confirms_it(cli, pr
         assert (done.json["outcome"], note in done.stderr, "two runs of this plan" in done.stderr) == (
             outcome,
             True,
-            not fields,
+            False,
         ), done
     assert cli("confirm", "--jobs", 1, cwd=laptop).returncode == 1
     (laptop / "splitbrain.toml").write_text(SETTINGS.replace("in-place", "none"))

@@ -80,7 +80,7 @@ def test_a_failure_that_needs_time_survives_the_cut(cli, options, shows_at_s):
     assert read_results(run_dir).facts.is_exact
     done = cli("replay", run_dir, "--json")
     assert done.json["outcome"] == "identical", done
-    assert "two runs of this plan had the same history" in done.stderr
+    assert "two runs of this plan" not in done.stderr
     replayed = read_plan(Path(done.json["run_dir"], "plan.json"))
     assert shows_at_s < replayed.config.time_limit_s < 1.5 * shows_at_s + 3
     assert replayed.final

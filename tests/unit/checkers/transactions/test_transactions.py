@@ -466,3 +466,13 @@ def test_a_string_keeps_its_quotes_in_the_evidence(checker, f, read, written, sh
     )
     assert f" {shown}" in evidence
     assert evidence.isascii()
+
+
+@pytest.mark.parametrize(("check", "write"), [(check_list_append, "append"), (check_rw_register, "w")])
+@pytest.mark.parametrize(("ops", "is_reread"), [("r x; r x 1", True), ("r x; a x 2; r x 1", False)])
+def test_two_reads_that_differ_are_non_repeatable_unless_a_write_is_between_them(
+    check, write, ops, is_reread
+):
+    verdict = check(history(f"0 [10 20] a x 1\n1 [11 21] {ops}", write))
+    assert "internal" in verdict.anomalies
+    assert ("a non-repeatable read" in "\n".join(verdict.lines())) == is_reread

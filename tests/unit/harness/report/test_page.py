@@ -208,8 +208,9 @@ def test_reigns_end_with_whatever_ends_them(tmp_path):
         ("n3", "leader", 5, 6),
     ]
     rows = [{"node": node, "event": what, "at_s": at, "term": term} for node, what, at, term in events]
-    (tmp_path / "events").write_text("".join(json.dumps(row) + "\n" for row in rows))
-    found = [tuple(reign) for reign in nodes.reigns_of(tmp_path / "events", 9_000_000)]
+    (tmp_path / "nodes").mkdir()
+    (tmp_path / "nodes/events.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    found = [tuple(reign) for reign in nodes.reigns_of(tmp_path, 9_000_000)]
     assert found == [
         ("n1", 1_000_000, 3_000_000, 4),
         ("n2", 2_000_000, 4_000_000, 5),
@@ -219,7 +220,7 @@ def test_reigns_end_with_whatever_ends_them(tmp_path):
     # A process that was killed says nothing; the fault does.
     kill = {"id": "1", "kind": "kill-leader", "description": "kill leader: n3"}
     deaths = deaths_of([StoredFault(**kill, start_s=6.5), StoredFault(**kill)], ("n1", "n2", "n3"))
-    assert nodes.reigns_of(tmp_path / "events", 9_000_000, deaths)[-1].stop_us == 6_500_000
+    assert nodes.reigns_of(tmp_path, 9_000_000, deaths)[-1].stop_us == 6_500_000
 
 
 def test_operations_are_named_where_they_are_mentioned():

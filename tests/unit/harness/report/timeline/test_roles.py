@@ -5,8 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.checkers import Op
-from splitbrain.harness.report.timeline.roles import NodeRoles, Role
+from splitbrain.harness.report.timeline.roles import NodeRoles, Role, events_to_show
 from splitbrain.harness.search.shrink.attempt import Attempt
+from splitbrain.harness.store import files, node_events
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.node_events import NodeEvent
 
@@ -44,6 +45,37 @@ def history_with_read(node, at_s):
 def test_a_node_has_the_role_of_that_moment(node, at_s, text):
     ops = history_with_read(node, at_s)
     assert NodeRoles(ops, EVENTS).describe(ops[-1]) == text
+
+
+POLLED = [
+    NodeEvent(-1, "n3", "started"),
+    *(
+        NodeEvent(at_s, node, "leader", {"term": term, "is_polled": True})
+        for at_s, node, term in ((0, "n1", 2), (3, "n2", 2), (3.5, "n2", 3))
+    ),
+]
+
+
+@pytest.mark.parametrize(
+    ("node", "text"),
+    [
+        ("n1", "was cut off and was last seen as leader"),
+        ("n2", "was last seen as leader"),
+        ("n3", "was not seen as leader"),
+    ],
+)
+def test_a_polled_role_is_only_what_was_seen(node, text):
+    ops = history_with_read(node, 4)
+    assert NodeRoles(ops, POLLED).describe(ops[-1]) == text
+
+
+@pytest.mark.parametrize(("is_unique", "terms"), [(True, [2, 2, 3]), (False, [None, None])])
+def test_a_polled_term_is_shown_only_if_terms_are_unique(tmp_path, monkeypatch, is_unique, terms):
+    results = SimpleNamespace(design={"has_unique_terms": is_unique})
+    monkeypatch.setattr("splitbrain.harness.report.timeline.roles.read_results", lambda _: results)
+    (tmp_path / files.EVENTS).parent.mkdir()
+    (tmp_path / files.EVENTS).write_bytes(node_events.encode(POLLED))
+    assert [period.term for period in node_events.leaderships(events_to_show(tmp_path))] == terms
 
 
 @pytest.mark.parametrize(("node", "is_kept"), [("n1", True), ("n2", False), ("n3", False)])

@@ -1,15 +1,21 @@
 """The timeline of a shrunk run has the operations that remain, and the messages on the key of its violation."""
 
+import json
+from types import SimpleNamespace
+
+import msgspec
 import pytest
 
 from splitbrain.checkers import Op
+from splitbrain.harness.report import summary
 from splitbrain.harness.report.timeline import excerpt, messages, scope
 from splitbrain.harness.report.timeline.names import NodeNames
 from splitbrain.harness.run import early_responses
-from splitbrain.harness.store import contents
+from splitbrain.harness.store import contents, files
 from splitbrain.harness.store.contents import Capture, Segment
 from splitbrain.harness.store.events import NEMESIS, Event, Kind
 from splitbrain.harness.store.failure import Failure
+from splitbrain.harness.store.node_events import NodeEvent
 from splitbrain.harness.store.quorums import Step, Suspect, Suspicion
 from splitbrain.nemesis.target import CLIENTS
 
@@ -133,7 +139,42 @@ def test_an_excerpt_is_short_and_printable_and_has_the_key(before, after):
     (row,) = rows_of((0, "api", 50, b"x" * before + b"\x00\x1b\x9b k1 \xff" + b"y" * after))
     assert "k1" in row
     assert row.isprintable()
-    assert len(row) <= messages.EXCERPT_CHARS + 2
+    assert len(row) <= len("10008 bytes, binary, with the text: ") + messages.EXCERPT_CHARS + 2
+
+
+def test_a_binary_message_has_its_size_and_only_text_that_may_mean_something():
+    rows = rows_of((0, "api", 50, b"59\0Q\0PUT\0k1\x018\0J\0"), (1000, "db", 50, b"\0X\0"))
+    assert rows == ["16 bytes, binary, with the text: PUT k1 8", "3 bytes, binary"]
+
+
+def test_a_reply_quotes_its_request_that_lacks_the_key_and_precedes_the_interval():
+    rows = rows_of((-5000, "api", 50, b"BRPOP jobs"), (1000, "db", 50, b"k1:7"))
+    assert rows == ["k1:7   (in reply to: BRPOP jobs)"]
+    assert rows_of((0, "db", 50, b"OK"), (1000, "api", 50, b"get k1")) == ["get k1"]
+    assert rows_of((0, "api", 50, b"AUTH x"), (1000, "db", 50, b"k1"), has_secrets=True) == [
+        "2 bytes, with k1"
+    ]
+
+
+def test_the_legend_explains_an_operation_of_the_timeline():
+    lines = excerpt.select(stale_read(SLOW_READ), SLOW_READ, (), is_shrunk=True).lines()
+    assert lines[-1].strip() == "([0..3] begins at event 0 of the history, and ends at event 3)"
+
+
+@pytest.mark.parametrize(("nodes", "is_shown"), [(["n1"], False), (["n1", "n2"], True)])
+def test_a_lone_node_is_not_called_leader(nodes, is_shown):
+    events = [
+        *(NodeEvent(-1, node, "started") for node in nodes),
+        NodeEvent(0, "n1", "leader", {"is_polled": True}),
+    ]
+    shown = excerpt.select(stale_read(SLOW_READ), SLOW_READ, events).events
+    assert any(event.text == "is seen as leader" for event in shown) == is_shown
+
+
+@pytest.mark.parametrize(("at_s", "text"), [(2, "heal: n1 restarts"), (-1, "heal: n1 is allowed to restart")])
+def test_a_heal_is_a_restart_if_the_node_started(at_s, text):
+    heal = Event(2 * 10**9, NEMESIS, "heal: n1 is allowed to restart")
+    assert excerpt._as_restart(heal, ["n1"], [NodeEvent(at_s, "n1", "started")]).text == text
 
 
 def test_a_run_with_secrets_has_only_sizes():
@@ -154,3 +195,25 @@ def test_only_the_first_cluster_of_a_rerun_captures():
     with contents.capturing() as capture:
         assert contents.claim_capture() is capture
         assert contents.claim_capture() is None
+
+
+def test_the_screen_defines_each_anomaly_of_its_headline():
+    failure = Failure(
+        None, 1, 0, "list-append", "internal", check="list-append", operations=(0,), reason="why"
+    )
+    check = SimpleNamespace(brief=("violates serializable (internal, G-single)",), failure=failure)
+    assert [line.split(":")[0] for line in summary._headline(check, failure)[1:]] == [
+        "  G-single",
+        "  internal",
+        "  why",
+    ]
+
+
+@pytest.mark.parametrize(("time_limit_s", "is_shown"), [(0.0035, True), (1, False)])
+def test_the_end_of_the_load_is_shown_if_an_operation_follows_it(tmp_path, time_limit_s, is_shown):
+    (tmp_path / files.PLAN).write_text(
+        json.dumps({"is_shrunk": True, "config": {"time_limit_s": time_limit_s}})
+    )
+    (tmp_path / files.HISTORY).write_bytes(msgspec.json.Encoder().encode_lines(SLOW_READ))
+    shown = excerpt.read(tmp_path, stale_read(SLOW_READ)).events
+    assert (shown[-2].text == excerpt.LOAD_ENDS) == is_shown
