@@ -6,6 +6,7 @@ harness's description of a system under test. An *ability* is a capability that 
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 from collections.abc import Collection
 from pathlib import Path
@@ -20,7 +21,7 @@ from splitbrain.harness.definition.config.credentials.settings import require_va
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.process.platforms import require_unix
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
@@ -46,6 +47,12 @@ class Provider(Protocol):
     def with_nodes(self, config: Config) -> Config:
         """Fill in the names of the nodes; needed only with `ClusterKind.names_nodes`."""
 
+    def can_share(self, config: Config, /, *, is_requested: bool) -> bool:
+        """Whether runs have their own nodes, addresses and data; needed only with `ClusterKind.may_share`.
+
+        Unless the user has requested that they share the machine, its load must also show what they use.
+        """
+
     def sweep(self, owner: str = "") -> list[str]:
         """Remove what dead processes, or this one, left; needed only with `ClusterKind.can_leave_running`."""
 
@@ -69,6 +76,14 @@ def require(kind: str) -> None:
 def with_nodes(config: Config) -> Config:
     """Return the configuration with the names of its nodes, if the cluster chooses them."""
     return provider_of(config.cluster).with_nodes(config) if config.cluster_kind.names_nodes else config
+
+
+def can_share(config: Config, *, is_requested: bool) -> bool:
+    """Whether several runs on real time may be in flight; see `Provider.can_share`."""
+    with contextlib.suppress(SplitbrainError):  # the run will report it
+        if config.cluster_kind.may_share:
+            return provider_of(config.cluster).can_share(config, is_requested=is_requested)
+    return False
 
 
 def check(plan: Plan) -> Driver:

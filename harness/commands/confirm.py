@@ -36,13 +36,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="the file with the suites (default: that of FOLDER, or as for `nightly`)",
     )
     add("--budget", metavar="TIME", default="2h", help="start no rerun after this time (default 2h)")
-    add("--jobs", type=int, metavar="N", help="number of parallel reruns (default: one for each core)")
+    add("--jobs", type=int, metavar="N", help=pool.JOBS_HELP)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
     """Exit with 0 if all these failures are fixed, with 1 if one still fails, and otherwise with 2."""
-    jobs, console = pool.job_count(args.jobs), Console(stderr=args.json)
+    pool.job_count(args.jobs)  # reject a bad one before anything is written
+    console = Console(stderr=args.json)
     config = relocation.settings_of(args.folders, args.config, args.budget)
     relocation.require_failures_in_place(config)
     selected = _select(args.folders, config)
@@ -54,7 +55,7 @@ def main(args: argparse.Namespace) -> int:
     )
     with locked(config.artifacts), ProgressLine(console) as progress:
         config = replace(config, suites=suites)
-        result = night.confirm(config, {folder.name for folder in selected}, jobs, progress)
+        result = night.confirm(config, {folder.name for folder in selected}, args.jobs, progress)
     console.show_sections(plain_text.sections(result))
     if result.findings or result.problems:
         options = [] if args.config is None else ["--config", str(args.config)]

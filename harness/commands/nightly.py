@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -57,7 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="I/N",
         help="split the work into N parts and run part I; for the jobs of a CI matrix",
     )
-    add("--jobs", type=int, metavar="N", help="number of parallel simulations (default: one for each core)")
+    add("--jobs", type=int, metavar="N", help=pool.JOBS_HELP)
     add(
         "--verbose",
         action="store_true",
@@ -70,7 +71,7 @@ def main(args: argparse.Namespace) -> int:
     """Lock the artifacts directory, perform the nightly run, and write its reports."""
     if args.seed is not None and not 0 <= args.seed <= MAX_SEED:
         raise ConfigError(f"seed is {args.seed}; give a whole number from 0 to {MAX_SEED}")
-    jobs = pool.job_count(args.jobs)
+    pool.job_count(args.jobs)  # reject a bad one before anything is written
     file = args.settings or settings.default_file()
     if args.settings is None and not file.exists():
         raise ConfigError(
@@ -81,7 +82,7 @@ def main(args: argparse.Namespace) -> int:
     settings.prepare_clusters(nightly_settings.suites)
     with locked(nightly_settings.artifacts):
         reports.prepare(nightly_settings.artifacts)
-        return _run_and_report(args, nightly_settings, jobs)
+        return _run_and_report(args, nightly_settings)
 
 
 @contextlib.contextmanager
@@ -100,8 +101,8 @@ def locked(artifacts: Path) -> Iterator[None]:
         yield
 
 
-def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> int:
-    console = Console(stderr=args.json)
+def _run_and_report(args: argparse.Namespace, config: Settings) -> int:
+    console, started_s = Console(stderr=args.json), time.monotonic()
 
     def save(night: Night) -> None:
         night.left_behind = entries()
@@ -120,7 +121,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
         ProgressLine(console) as progress,
         left_behind.listed_in(config.artifacts / left_behind.FILE) as entries,
     ):
-        result = night.run(config, seed, jobs, progress, save)
+        result = night.run(config, seed, args.jobs, progress, save)
     # Record the arguments with which this nightly run can be repeated.
     options = [word for name in args.suite for word in ("--suite", name)]
     if args.shard:
@@ -128,6 +129,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
     result.arguments = (str(args.settings), *options) if args.settings else tuple(options)
     save(result)  # before pruning: an interrupted CI job has only seconds left
     _prune_runs(result, config)
+    result.seconds = time.monotonic() - started_s
     save(result)
     if summary_file := os.environ.get(JOB_SUMMARY_VARIABLE):
         try:

@@ -112,6 +112,8 @@ def main(args: argparse.Namespace) -> int:
         runs = counted(reduction.search.attempts, "run")
         if reduction.is_interrupted:
             outcome = f"the search was interrupted after {runs}, none of which failed. Let it finish"
+        elif reduction.search.seconds >= (args.budget_s or SHRINK_REAL_S):
+            outcome = f"the budget ended after {runs}, before the failure was shown again. Raise --budget"
         else:
             outcome = f"the failure did not recur in {runs}: timing varies on real nodes. Raise --tries and --budget"
         console.show_rows(Row("original", str(run_dir / files.REPORT)))

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.container_names import ContainerNames
@@ -71,6 +72,23 @@ def writable_sources(own: Document) -> list[str]:
         for mount in mounts
         if mount["type"] == "bind" and not mount.get("read_only")
     ]
+
+
+def uses_the_machine(document: Mapping[str, Any]) -> bool:
+    """Whether two copies of a deployment could meet: in a fixed subnet, a namespace of the machine, or a socket."""
+    services = document["services"].values()
+    return (
+        any(network.get("ipam") for network in _section(document, "networks").values())
+        or any(
+            str(service.get(key)).startswith(("host", "container:"))
+            for service in services
+            for key in _NAMESPACE_KEYS
+        )
+        or any(service.get("privileged") or service.get("devices") for service in services)
+        or any(
+            Path(mount.get("source", "")).is_socket() for service in services for mount in _mounts(service)
+        )
+    )
 
 
 def _detach(own: Document) -> None:

@@ -188,6 +188,12 @@ def examine(config: Config) -> Examination:
         return Examination(docker.probe(), _abilities(client), {})
 
 
+def can_share(config: Config, *, is_requested: bool) -> bool:
+    files = config.compose_files
+    is_private = bool(files) and not isolation.uses_the_machine(document_of(*files))
+    return is_private and docker.can_share(config, is_requested=is_requested)
+
+
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"

@@ -151,6 +151,10 @@ def examine(config: Config) -> Examination:
     return Examination(network, *with_fuse("docker", abilities.DOCKER, missing))
 
 
+def can_share(_config: Config, *, is_requested: bool) -> bool:
+    return is_requested or engine_address().startswith("unix:")
+
+
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"

@@ -85,6 +85,11 @@ def examine(config: Config) -> Examination:
     return Examination(probe(), *with_fuse("local", abilities.LOCAL, unbuildable_shims()))
 
 
+def can_share(_config: Config, *, is_requested: bool) -> bool:
+    del is_requested
+    return True
+
+
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"

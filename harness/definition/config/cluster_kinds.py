@@ -28,6 +28,7 @@ class ClusterKind:
         is_traced: real servers run on virtual time, with their system calls intercepted. The seed nearly always
             determines the run; a failure is run a second time to confirm that it repeats.
         is_parallel: concurrent runs do not disturb each other.
+        may_share: on real time, concurrent runs may each have their own nodes.
         names_nodes: the nodes take their names from `Config.hosts`, instead of n1, n2 and so on.
         needs_hosts: `Config.hosts` is required even to inspect the cluster.
         is_external: the nodes were not started for the run, and hold other data. The harness has no control over them.
@@ -42,6 +43,7 @@ class ClusterKind:
     is_deterministic: bool = False
     is_traced: bool = False
     is_parallel: bool = False
+    may_share: bool = False
     names_nodes: bool = False
     needs_hosts: bool = False
     is_external: bool = False
@@ -68,7 +70,11 @@ CLUSTER_KINDS = {
             is_parallel=True,
         ),
         ClusterKind(
-            "local", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS), programs="machine", parent="clusters"
+            "local",
+            (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS),
+            programs="machine",
+            parent="clusters",
+            may_share=True,
         ),
         ClusterKind(
             "docker",
@@ -76,10 +82,15 @@ CLUSTER_KINDS = {
             programs="copied",
             parent="clusters",
             can_leave_running=True,
+            may_share=True,
         ),
         ClusterKind("ssh", (*_PROGRAM_SETTINGS, "hosts"), programs="remote", needs_hosts=True),
         ClusterKind(
-            "compose", ("hosts", "compose_file", "bare_majorities"), names_nodes=True, can_leave_running=True
+            "compose",
+            ("hosts", "compose_file", "bare_majorities"),
+            names_nodes=True,
+            can_leave_running=True,
+            may_share=True,
         ),
         ClusterKind(
             "virtual",

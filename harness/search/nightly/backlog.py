@@ -33,9 +33,14 @@ class _Suite(msgspec.Struct):
     next_place: int | None = None
 
 
+class _Finding(msgspec.Struct):
+    name: str
+
+
 class _Night(msgspec.Struct):
     seed: int
     suites: list[_Suite]
+    findings: list[_Finding] = []
 
 
 class Backlog:
@@ -60,6 +65,10 @@ class Backlog:
             for record in _records_of(suite, self._nights)
         ]
         return _longest_waiting_first(names, ran)
+
+    def failures_in_order(self, names: Iterable[str]) -> list[str]:
+        """Order saved failures: the one whose last rerun is the oldest comes first."""
+        return _longest_waiting_first(names, [[one.name for one in night.findings] for night in self._nights])
 
     def completed_checks(self, suite: str) -> set[str]:
         """Return the basic checks of a suite that have run to a verdict."""

@@ -26,10 +26,12 @@ from splitbrain.harness.search.reproduce.forms import FormName, FormState
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Task
 from splitbrain.harness.search.sweep import pool, positions
 from splitbrain.harness.search.sweep.loop import run_tasks, unique_label
+from splitbrain.harness.search.sweep.sharing import Sharing
 from splitbrain.harness.search.sweep.time_budget import TimeBudget
 
 SAVE_EVERY_S = 10.0
 PROGRESS_EVERY_S = 0.5
+NOTES_MAX = 50
 #: Optional runs are abandoned this long after the budget: the longer of a share of it, and these seconds.
 OVERTIME_SHARE, OVERTIME_S_MIN = 0.05, 20.0
 
@@ -64,7 +66,9 @@ class NightContext:
         confirmation: in `confirm`, the stem of the files that it writes.
     """
 
-    def __init__(self, settings: Settings, night: Night, jobs: int, display: Display, save: Save) -> None:
+    def __init__(
+        self, settings: Settings, night: Night, jobs: int | None, display: Display, save: Save
+    ) -> None:
         self.settings, self.night, self.display = settings, night, display
         self.suites = {suite.name: suite for suite in settings.suites}
         self.rechecks: list[Recheck] = []
@@ -73,8 +77,13 @@ class NightContext:
         self.confirmation = ""
         self.started_s = time.monotonic()
         self.budget = TimeBudget(self.time_at(1.0))
-        self.jobs, self._save = jobs, save
+        self.jobs, self._save = pool.job_count(jobs), save
+        self._sharing = Sharing(jobs, self._note)
         self._saved_s = self._shown_s = 0.0
+
+    def _note(self, line: str) -> None:
+        if len(self.night.notes) < NOTES_MAX:
+            self.night.notes.append(line)
 
     def finish(self) -> None:
         self._write_evidence()
@@ -118,7 +127,7 @@ class NightContext:
     ) -> Iterator[tuple[Owner, Task, Result]]:
         """Run tasks on workers; yield each result with its owner and task. `name_of` names a run in the progress line.
 
-        Without `is_parallel` one task runs at a time, as real clusters need. With `keep` a failing run is stored;
+        Without `is_parallel` the runs are on real time (`sharing`). With `keep` a failing run is stored;
         a failing run that cannot be repeated exactly is stored unless its task says otherwise. If the runs
         are optional, those that outlast the budget by far are abandoned, and have no result.
         """
@@ -159,7 +168,7 @@ class NightContext:
         is_quick = is_parallel and all(
             exact_form.runs_in_simulator(suite.config) for suite in self.suites.values()
         )
-        workers = pool.local_workers(self.jobs if is_parallel else 1, queued=int(is_quick))
+        workers = pool.local_workers(self.jobs, queued=int(is_quick)) if is_parallel else self._sharing
         with (
             contextlib.suppress(_OutOfTimeError),
             scratch.temporary("positions") as directory,
@@ -231,7 +240,9 @@ class NightContext:
                 continue
             for kind in finding.kinds:
                 key = finding.suite if kind.group == "suite" else finding.name, kind.name
-                seconds = finding.seconds_left(kind) / (self.jobs if kind.is_parallel else 1)
+                seconds = finding.seconds_left(kind) / (
+                    self.jobs if kind.is_parallel else self._sharing.width(kind.config)
+                )
                 left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
         count = sum(count for count, _ in left.values())
         seconds = sum(seconds for _, seconds in left.values())

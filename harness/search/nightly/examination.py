@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -72,15 +73,16 @@ class Examiner:
             f"its plan was shortened from {ran.config.time_limit_s:g} s to {cut_s:.1f} s"
         )
 
-    def reduce(self, rechecks: Sequence[Recheck]) -> None:
-        """Look for the exact form of each real failure, and shrink what no earlier nightly run has."""
+    def reduce(self, rechecks: Sequence[Recheck], until_s: float = math.inf) -> None:
+        """Look for the exact form of each real failure, and shrink what no earlier nightly run has, until `until_s`."""
         waiting = [recheck for recheck in rechecks if recheck.next_step() in _REDUCING]
         for position, recheck in enumerate(waiting):
             least_s = SHRINK_S_MIN if self._shrunk_count < SHRUNK_LATE_MAX else 0.0
             self._shrunk_count += 1
-            while (step := recheck.next_step()) and step in _REDUCING:
+            while (step := recheck.next_step()) and step in _REDUCING and time.monotonic() < until_s:
                 recheck.postponed.add(step)
                 seconds = min(self._allowance(len(waiting) - position, least_s), _seconds_max(recheck, step))
+                seconds = min(seconds, until_s - time.monotonic())
                 if step is Step.MOVE_TO_VIRTUAL_TIME:
                     self._find_exact_form(recheck, seconds)
                 elif seconds > 0 and self._fits(recheck.saved.plan_of(_SHRUNK_BY[step]), seconds):
@@ -299,7 +301,7 @@ class Examiner:
         tries: dict[Recheck, list[Result]] = {
             recheck: []
             for recheck in self._context.rechecks
-            if recheck.next_step() is Step.MOVE_TO_REAL_CLUSTER
+            if recheck.next_step() is Step.MOVE_TO_REAL_CLUSTER and recheck.finding.accepted is None
         }
         for recheck in [*tries] * real_cluster.TRIES_MAX:  # up to `TRIES_MAX` rounds of one rerun each
             results = tries[recheck]

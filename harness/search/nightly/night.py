@@ -16,8 +16,9 @@ Terms
 and "statistical" on real time. If two checkers disagree about a run, which is an internal error, no new batch starts.
 
 Workers run the tasks, and only this process writes the corpus. Runs end with the time budget
-(`harness.search.sweep.time_budget`). The exceptions are that each saved plan runs once, and that each suite gets one
-missing basic check, and one seed. If their runs are quick, the first new failures are shrunk.
+(`harness.search.sweep.time_budget`). The exceptions are that each plan of an open failure runs once, as does one
+of an accepted or fixed failure, and that each suite gets one missing basic check, and one seed.
+If their runs are quick, the first new failures are shrunk.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import itertools
+import math
 import time
 import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -34,6 +36,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 import splitbrain
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config import Resolved
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.plan import Plan
@@ -56,11 +59,13 @@ from splitbrain.harness.search.subjects import subject_of
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.cluster import measurement_as_task
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
+from splitbrain.harness.search.sweep.time_budget import QUICK_S
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.version import checkout_commit
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
 RECHECKS_END, FRESH_END = 0.5, 0.8
+KNOWN_SHARE = 0.2  # of the budget, for all work on accepted and fixed failures
 MISSING_END = 0.6  # and the missing basic checks, which leaves time for the first seed of each suite
 CHECKS_SHARE = 0.5  # of the time for fresh seeds; basic checks that do not fit get what the seeds leave
 MEASURING_SHARE = 0.7  # the fraction of the remaining time in which the rates of failures are measured
@@ -70,21 +75,21 @@ Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, a
 
 
 def run(
-    settings: Settings, seed: int, jobs: int, display: Display, save: Save = lambda _night: None
+    settings: Settings, seed: int, jobs: int | None, display: Display, save: Save = lambda _night: None
 ) -> Night:
     """Perform a nightly run and return its results; after Ctrl-C, the results so far.
 
     Args:
         settings: the suites, the budget and the folders.
         seed: the root of the fresh seeds.
-        jobs: how many simulations run at a time.
+        jobs: how many runs are in flight, if the user has said so.
         display: shows the progress.
         save: writes the reports; called periodically.
     """
     return _perform(_NightRunner.run, settings, seed, jobs, display, save)
 
 
-def confirm(settings: Settings, names: Collection[str], jobs: int, display: Display) -> Night:
+def confirm(settings: Settings, names: Collection[str], jobs: int | None, display: Display) -> Night:
     """Recheck the saved failures with these names, until each is fixed or fails again."""
     return _perform(lambda runner: runner.confirm(names), settings, 0, jobs, display, lambda _night: None)
 
@@ -93,7 +98,7 @@ def _perform(
     phases: Callable[[_NightRunner], None],
     settings: Settings,
     seed: int,
-    jobs: int,
+    jobs: int | None,
     display: Display,
     save: Save,
 ) -> Night:
@@ -127,6 +132,7 @@ class _NightRunner:
         self._backlog = Backlog(self._settings.artifacts / NIGHTS)
         for campaign in self._night.campaigns:
             campaign.earlier_stalls_s = self._backlog.longest_stalls_s(campaign.suite.name)
+        self._known_left_s = max(QUICK_S, KNOWN_SHARE * self._settings.budget_s)
         self._kept_runs: set[str | None] = set()
         self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
         #: By suite: its kinds of trial, and the digest of its code.
@@ -139,7 +145,10 @@ class _NightRunner:
         crashes = self._fit_suites()
         for campaign in self._night.campaigns:
             self._find_new_checks(campaign)
-        self._recheck_saved(self._load_corpus(), self._context.time_at(RECHECKS_END))
+        saved = self._load_corpus()
+        known = [one for one in saved if one.finding.accepted is not None or one.failure.state == "fixed"]
+        self._recheck_saved([one for one in saved if one not in known], self._context.time_at(RECHECKS_END))
+        self._recheck_known(known)
         for campaign, measurement in crashes:  # only now, since it may show a saved failure
             self._add_run(campaign, *measurement_as_task(measurement, campaign.suite.name))
         now_s, fresh_end_s = time.monotonic(), self._context.time_at(FRESH_END)
@@ -155,7 +164,7 @@ class _NightRunner:
                 recheck.record_seeds(
                     tally.seeds - tally.thin + len(tally.checklist.results), tally.wall_seconds
                 )
-        self._run_trials(failing, self._context.time_at(1.0))
+        self._run_trials(_unaccepted(failing), self._context.time_at(1.0))
         self._examiner.try_on_real_cluster()
         self._triage.accept_lost_values()
         self._add_other_failures()
@@ -178,8 +187,12 @@ class _NightRunner:
         """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
         while self._unexamined:  # each failure is examined once
             rechecks, self._unexamined = self._unexamined, []
-            self._examiner.reduce(rechecks)
-            self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
+            self._examiner.reduce(urgent := _unaccepted(rechecks))
+            self._run_trials(urgent, self._context.time_after(MEASURING_SHARE))
+            if accepted := [recheck for recheck in rechecks if recheck not in urgent]:
+                with self._time_for_known() as until_s:
+                    self._examiner.reduce(accepted, until_s)
+                    self._run_trials(accepted, min(until_s, self._context.time_after(MEASURING_SHARE)))
             self._add_other_failures()
         # The night is red anyway, so what time is left goes to the rate of such a failure.
         unfinished = [recheck.finding for recheck in self._rechecks if recheck.is_unfinished]
@@ -280,6 +293,29 @@ class _NightRunner:
         self._run_trials(rechecks, until_s)
         self._add_other_failures()
 
+    def _recheck_known(self, rechecks: Sequence[Recheck]) -> None:
+        """Rerun the accepted and fixed failures while their time lasts, the longest waiting first."""
+        order = self._backlog.failures_in_order(recheck.finding.name for recheck in rechecks)
+        rechecks = sorted(rechecks, key=lambda recheck: order.index(recheck.finding.name))
+        with self._time_for_known() as until_s:
+            started = self._run_saved_plans(rechecks, until_s)
+            self._run_trials(started, min(until_s, self._context.time_at(RECHECKS_END)))
+        self._add_other_failures()
+        waiting = [one.finding for one in rechecks if one not in started and one.finding.state not in FAILING]
+        if waiting:
+            self._night.findings = [finding for finding in self._night.findings if finding not in waiting]
+            self._night.notes.append(
+                f"{counted(len(waiting), 'accepted or fixed failure')} will be rerun in the next nightly runs, since "
+                "these take turns within a fifth of the budget"
+            )
+
+    @contextlib.contextmanager
+    def _time_for_known(self) -> Iterator[float]:
+        """Yield the time until which work on accepted and fixed failures may go on."""
+        until_s = time.monotonic() + self._known_left_s
+        yield until_s
+        self._known_left_s = until_s - time.monotonic()
+
     def _add_other_failures(self) -> None:
         """Make findings of the further bugs in the runs of saved failures, unless those fail the nightly run anyway."""
         for recheck in list(self._rechecks):
@@ -293,17 +329,26 @@ class _NightRunner:
                 ):
                     self._add_bug(finding.suite, task, bug)
 
-    def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
-        """Run the plans of each failure as they are, the cheapest first, until one fails."""
+    def _run_saved_plans(self, rechecks: Sequence[Recheck], until_s: float = math.inf) -> list[Recheck]:
+        """Run the plans of each failure as they are, the cheapest first, until one fails. Return those that ran."""
+        started: dict[Recheck, None] = {}
+        budget = self._context.budget.until(until_s)
+
+        def timely(runs: Iterable[tuple[Recheck, Kind, Plan]]) -> Iterator[tuple[Trial, Task]]:
+            for recheck, kind, plan in runs:
+                task = trials.task_of(plan)
+                if not started or (budget.left_s > 0 and budget.fits(task)):
+                    started[recheck] = None
+                    yield ((recheck,), kind), task
+
         queues = [[(recheck, kind, plan) for kind, plan in recheck.plans_to_run()] for recheck in rechecks]
-        for turn, is_parallel in itertools.product(itertools.zip_longest(*queues), (True, False)):
-            jobs = [
-                (((recheck,), kind), trials.task_of(plan))
-                for recheck, kind, plan in filter(None, turn)
-                if kind.is_parallel is is_parallel and recheck.finding.state not in FAILING
-            ]
-            if jobs:
-                self._recheck(jobs, is_parallel=is_parallel, is_trial=False)
+        for turn in itertools.zip_longest(*queues):
+            runs = [run for run in turn if run and run[0].finding.state not in FAILING]
+            for is_parallel in dict.fromkeys(kind.is_parallel for _, kind, _ in runs):
+                jobs = timely(run for run in runs if run[1].is_parallel is is_parallel)
+                if first := next(jobs, None):
+                    self._recheck(itertools.chain([first], jobs), is_parallel=is_parallel, is_trial=False)
+        return list(started)
 
     def _run_trials(self, rechecks: Sequence[Recheck], until_s: float) -> None:
         """Run trials until `until_s`. Those that can run in parallel come first, but leave half of the time."""
@@ -572,6 +617,10 @@ class _NightRunner:
     def _discard_unless_kept(self, result: Result) -> None:
         if result.run_dir is not None and result.run_dir not in self._kept_runs:
             store.discard(Path(result.run_dir))
+
+
+def _unaccepted(rechecks: Iterable[Recheck]) -> list[Recheck]:
+    return [recheck for recheck in rechecks if recheck.finding.accepted is None]
 
 
 def _name_of_run(campaign: SuiteCampaign, task: Task) -> str:

@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -147,6 +148,7 @@ def markdown(night: Night) -> str:
         lines += [note, ""]
 
     lines += _findings_by_state(night.findings)
+    lines += _accept_lines(night.findings)
 
     lines += [
         "## Suites",
@@ -229,6 +231,18 @@ def _findings_by_state(findings: Sequence[Finding]) -> list[str]:
             lines.append(f"- and {len(in_state) - LISTED_MAX} more")
         lines.append("")
     return lines
+
+
+def _accept_lines(findings: Sequence[Finding]) -> list[str]:
+    """Return the entries of `[accept]` for the saved failures that fail the nightly run, as a section."""
+    red = [one for one in findings if one.state in FAILING and one.accepted is None and one.saved is not None]
+    entries = [
+        f'{json.dumps(one.name, ensure_ascii=False)} = "known since {one.since}"' for one in red[:LISTED_MAX]
+    ]
+    if not entries:
+        return []
+    advice = "To tolerate a failure until it is fixed, add its line to your settings, and give your reason:"
+    return [advice, "", *_fenced(["[accept]", *entries]), ""]
 
 
 def _left_behind(night: Night) -> Iterator[str]:

@@ -69,7 +69,10 @@ def _file_name(result: Result) -> str:
 
 def _read(file: Path) -> Result | None:
     with contextlib.suppress(OSError, msgspec.DecodeError):  # a worker may be writing it
-        return msgspec.json.decode(file.read_bytes(), type=Result)
+        result = msgspec.json.decode(file.read_bytes(), type=Result)
+        return (
+            result if Path(result.run_dir or "").exists() else None
+        )  # a run that is repeated alone is deleted
     return None
 
 

@@ -14,6 +14,7 @@ only collects them, and the caller passes them to `answer` later.
 from __future__ import annotations
 
 import contextlib
+import enum
 import os
 import signal
 import threading
@@ -38,6 +39,9 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, postponed
 
 JOBS_MAX = 10_000
+JOBS_HELP = (
+    "number of runs at a time (default: one for each core; on real time, as many as the machine has room for)"
+)
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
 # The time that a stopping worker has to undo the faults that it injected into real nodes.
@@ -57,6 +61,15 @@ MakeExecutor = Callable[[], Executor]
 _now_s = time.monotonic
 # A queue rather than an Event, on whose lock a nested signal handler would deadlock.
 _stop_requests: SimpleQueue[None] = SimpleQueue()
+
+
+class Later(enum.Enum):
+    """In place of a task: the next one must wait for some that are in flight."""
+
+    LATER = enum.auto()
+
+
+LATER = Later.LATER
 
 
 class Workers(NamedTuple):
@@ -79,7 +92,7 @@ class Workers(NamedTuple):
 
     def results(
         self,
-        tasks: Iterable[T],
+        tasks: Iterable[T | Later],
         *,
         work: Callable[[T], R],
         failed: Callable[[T, str], R],
@@ -89,10 +102,10 @@ class Workers(NamedTuple):
         return results(tasks, self.jobs, self.make, self.queued, work=work, failed=failed, idle=idle)
 
 
-def job_count(jobs: int | None, default: int | None = None) -> int:
-    """Validate and return `--jobs`. If it is None, return `default`, or else the number of cores."""
+def job_count(jobs: int | None) -> int:
+    """Validate and return `--jobs`. If it is None, return the number of cores."""
     if jobs is None:
-        return default or os.cpu_count() or 1
+        return os.cpu_count() or 1
     if not 1 <= jobs <= JOBS_MAX:
         raise ConfigError(f"jobs is {jobs}; give a number of worker processes from 1 to {JOBS_MAX}")
     return jobs
@@ -169,7 +182,7 @@ def _exit_when_stopped(parent: int) -> None:
 
 
 def results(
-    tasks: Iterable[T], jobs: int, make: MakeExecutor, queued: int = 1, *, work: Callable[[T], R],
+    tasks: Iterable[T | Later], jobs: int, make: MakeExecutor, queued: int = 1, *, work: Callable[[T], R],
     failed: Callable[[T, str], R], idle: Callable[[], None],
 ) -> Generator[R, None, None]:  # fmt: skip
     """Run tasks on workers, and yield their results as they arrive.
@@ -210,7 +223,7 @@ class _Pool(Generic[T, R]):
 
     def __init__(
         self,
-        tasks: Iterator[T],
+        tasks: Iterator[T | Later],
         in_flight_max: int,
         make: MakeExecutor,
         work: Callable[[T], R],
@@ -253,8 +266,8 @@ class _Pool(Generic[T, R]):
             return
         while len(self._in_flight) < self._in_flight_max and not self._exhausted:
             task = next(self._tasks, None)
-            if task is None:
-                self._exhausted = True
+            if task is None or task is LATER:
+                self._exhausted = task is None
                 return
             self._submit_one(task)
 

@@ -4,6 +4,7 @@ import itertools
 import json
 import shutil
 import tempfile
+import tomllib
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -573,3 +574,31 @@ def test_a_suite_gets_further_seeds_only_once_its_failure_is_shrunk(project, mon
     result = project.night(budget="100s")
     assert result.campaigns[0].tally.seeds == (3 if is_complete else 1)
     assert ("Run it before your fix" in reports.markdown(result)) is not is_complete
+
+
+def test_accepted_failures_take_turns_within_a_fifth_of_the_budget(project):
+    """A run takes 6 s, so two of the three fit into 12 s."""
+    project.bugs = {"leader-read", "other-panic", "panic"}
+    by_seed = {}
+
+    def shows(bug, task):
+        if task.plan is None and len(by_seed) < min(3, project.nights):  # each night finds one
+            by_seed[task.seed] = sorted(project.bugs)[len(by_seed)]
+        return by_seed.get(task.seed) == bug
+
+    project.shows = shows
+    for _ in range(3):
+        red = project.night()
+        lines = reports.markdown(red).partition("[accept]\n")[2].partition("```")[0]
+        assert tomllib.loads(lines).keys() == {one.name for one in red.findings if one.valid == "invalid"}
+        project.accept_all()
+    assert len(project.accepted) == 3
+
+    spend, seen = project._spend, []
+    project._spend = lambda seconds: spend(6 * seconds)
+    for _ in range(2):
+        result = project.night(budget="60s")
+        assert (result.valid, sum(task.plan is not None for task in project.tasks)) == ("valid", 2)
+        assert any(note.startswith("1 accepted or fixed failure will be rerun") for note in result.notes)
+        seen += [finding.name for finding in result.findings]
+    assert set(seen) == project.accepted.keys()

@@ -16,7 +16,7 @@ from splitbrain.harness.search.sweep.loop import Campaign
 
 
 def fail_and_hang(folder, task):
-    result = note_stored(task, Result(task.seed, "invalid", "set: lost (db)", run_dir="run"))
+    result = note_stored(task, Result(task.seed, "invalid", "set: lost (db)", run_dir="."))
     if task.seed:
         (folder / str(task.seed)).touch()
         threading.Event().wait()
@@ -24,7 +24,7 @@ def fail_and_hang(folder, task):
 
 
 def fail_and_die(task):
-    note_stored(task, Result(task.seed, "invalid", "set: lost (db)", run_dir="run"))
+    note_stored(task, Result(task.seed, "invalid", "set: lost (db)", run_dir="."))
     os._exit(1)
 
 
@@ -58,4 +58,4 @@ def test_a_failure_is_reported_while_its_task_still_runs(tmp_path):
                 [1], pool.local_workers(1), work=functools.partial(fail_and_hang, tmp_path), on_stored=report
             )
         )
-    assert reported == [(1, "run", 0)]
+    assert reported == [(1, ".", 0)]

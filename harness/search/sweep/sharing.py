@@ -1,0 +1,204 @@
+"""Lets runs on real time share the machine, as far as that changes no verdict.
+
+Rules
+    1. The first run of a system has the machine to itself. What it uses of CPU and memory gives the system's *width*:
+       how many of its runs fit at once. A run then takes 1 / width of the machine.
+    2. Only runs that have their own nodes, addresses and data are shared (`clusters.registry.can_share`).
+    3. The machine is *late* if it has had no idle time for `LATE_S` on end. The width of each run that met this beside
+       others is then halved.
+    4. Such a run is repeated alone if it shows only what lateness can cause (`CheckKind.depends_on_speed`). Any other
+       result counts at once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.clusters import registry
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.process import machine_load
+from splitbrain.harness.process.machine_load import Load
+from splitbrain.harness.search.subjects.base import Result, Task
+from splitbrain.harness.search.sweep import pool
+from splitbrain.harness.store import store
+from splitbrain.harness.store.check_kinds import check_kind
+
+WIDTH_MAX = 8  # without --jobs; Docker starts and removes containers one after another
+CPU_SHARE, MEMORY_SHARE = 0.8, 0.5  # of the machine, for all runs together
+BUSY_SHARE, LATE_S = 0.95, 5.0  # half of the shortest stall that fails a run
+SAMPLE_S = 0.4
+
+
+@dataclass(slots=True)
+class _Run:
+    """A run in flight. `first` is the load at its start, and `width` that of its system then."""
+
+    task: Task
+    width: int
+    first: Load | None
+    free_bytes_min: float = math.inf
+    is_shared: bool = False
+    is_late: bool = False
+
+
+class Sharing:
+    """The `Workers` of one command for runs on real time. `jobs` is a width that the user gave; `say` tells each."""
+
+    def __init__(self, jobs: int | None, say: Callable[[str], None]) -> None:
+        self._jobs, self._say = jobs, say
+        self._widths: dict[object, int] = {}  # by `_system`
+        self._running: dict[int, _Run] = {}
+        self._repeats: deque[Task] = deque()
+        self._load: Load | None = None
+        self._busy_s = 0.0  # for how long the machine has had no idle time
+
+    @property
+    def is_local(self) -> bool:
+        """True: the workers write directly into this machine's store."""
+        return True
+
+    def width(self, config: Config) -> int:
+        """Return how many runs with these settings may be in flight."""
+        system = _system(config)
+        if system not in self._widths:
+            if self._jobs == 1 or not registry.can_share(config, is_requested=self._jobs is not None):
+                self._widths[system] = 1
+            elif self._jobs is not None:
+                self._widths[system] = self._jobs
+        return self._widths.get(system, 1)
+
+    def results(
+        self,
+        tasks: Iterable[Task],
+        *,
+        work: Callable[[Task], Result],
+        failed: Callable[[Task, str], Result],
+        idle: Callable[[], None],
+    ) -> Generator[Result, None, None]:
+        """Run the tasks by the rules of the module, and yield one result for each."""
+
+        def sample_and_idle() -> None:
+            self._sample()
+            idle()
+
+        self._running.clear()
+        self._repeats.clear()
+        results = pool.local_workers(self._jobs or WIDTH_MAX, queued=0).results(
+            self._admitted(iter(tasks)),
+            work=functools.partial(_numbered, work),
+            failed=lambda job, why: (job[0], failed(job[1], why)),
+            idle=sample_and_idle,
+        )
+        with contextlib.closing(results):
+            for number, result in results:
+                self._sample()
+                if self._counts(self._running.pop(number), result):
+                    yield result
+
+    def _admitted(self, tasks: Iterator[Task]) -> Iterator[tuple[int, Task] | pool.Later]:
+        """Yield each task once there is room for it. It is drawn as late as possible, since it has a deadline."""
+        width = 1
+        for number in itertools.count():
+            while not self._has_room(1 if self._repeats else width):
+                yield pool.LATER
+            if self._repeats:
+                task, width = self._repeats.popleft(), 1
+            elif (drawn := next(tasks, None)) is not None:
+                task, width, drawn_s = drawn, self.width(drawn.config), time.monotonic()
+                while not self._has_room(width):
+                    yield pool.LATER
+                if task.deadline is not None:
+                    left_s = max(0.0, task.deadline.seconds - (time.monotonic() - drawn_s))
+                    task = replace(task, deadline=task.deadline._replace(seconds=left_s))
+            elif self._running:  # one of them may have to be repeated
+                yield pool.LATER
+                continue
+            else:
+                return
+            self._running[number] = _Run(task, width, machine_load.sample())
+            for run in self._running.values():
+                run.is_shared |= len(self._running) > 1
+            yield number, task
+
+    def _has_room(self, width: int) -> bool:
+        widths = (max(1, min(run.width, self.width(run.task.config))) for run in self._running.values())
+        return sum(1 / other for other in widths) + 1 / width <= 1.001
+
+    def _sample(self) -> None:
+        before, now = self._load, machine_load.sample()
+        if now is None or (before is not None and now.at_s - before.at_s < SAMPLE_S):
+            return
+        self._load = now
+        if before is not None:
+            seconds, used_s = (
+                now.at_s - before.at_s,
+                now.busy_s + now.waiting_s - before.busy_s - before.waiting_s,
+            )
+            self._busy_s = (
+                self._busy_s + seconds if used_s >= BUSY_SHARE * machine_load.cores() * seconds else 0.0
+            )
+        for run in self._running.values():
+            run.free_bytes_min = min(run.free_bytes_min, now.free_bytes)
+            run.is_late |= run.first is not None and min(self._busy_s, now.at_s - run.first.at_s) >= LATE_S
+
+    def _counts(self, run: _Run, result: Result) -> bool:
+        """Learn from a finished run, and return whether its result counts."""
+        config = run.task.config
+        system = _system(config)
+        if system not in self._widths and result.ops:
+            self._widths[system] = self._measured_width(run)
+        if not (run.is_shared and run.is_late):
+            return True
+        if self._widths[system] == run.width:  # else another run has halved it
+            self._widths[system] = width = run.width // 2
+            self._say(
+                f"the machine was overloaded, so {config.system} now has {counted(width, 'run')} at a time"
+            )
+        if not may_be_due_to_lateness(result):
+            return True
+        name = f"the check {result.basic_check}" if result.basic_check else f"seed {result.seed}"
+        self._say(f"{name} was run again alone, since the overload may explain this: {result.reason}")
+        if result.run_dir is not None:
+            store.discard(Path(result.run_dir))
+        self._repeats.append(run.task)
+        return False
+
+    def _measured_width(self, run: _Run) -> int:
+        first, last, config = run.first, machine_load.sample(), run.task.config
+        if first is None or last is None:
+            return 1
+        cores = max(0.01, (last.busy_s - first.busy_s) / (last.at_s - first.at_s))
+        used_bytes = max(1.0, first.free_bytes - run.free_bytes_min)
+        fitting = min(CPU_SHARE * machine_load.cores() / cores, MEMORY_SHARE * first.free_bytes / used_bytes)
+        width = max(1, min(WIDTH_MAX, int(fitting)))
+        self._say(
+            f"{config.system} on {config.cluster}: {counted(width, 'run')} at a time, since the first used {cores:.2f} "
+            f"of {machine_load.cores():g} cores and {used_bytes / 1e6:.0f} MB; --jobs sets the number"
+        )
+        return width
+
+
+def may_be_due_to_lateness(result: Result) -> bool:
+    """Whether a run is not valid only for a stall, a slow recovery or too few operations."""
+    names = {*result.broken, *(name for name, valid in result.checks.items() if valid != "valid")}
+    return bool(names) and all(check_kind(name).depends_on_speed for name in names)
+
+
+def _numbered(work: Callable[[Task], Result], job: tuple[int, Task]) -> tuple[int, Result]:
+    return job[0], work(job[1])
+
+
+def _system(config: Config) -> object:
+    """Return a value that is equal for runs that need about as much."""
+    return config.system, config.cluster, config.image, config.binaries, config.compose_files
