@@ -20,7 +20,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from splitbrain.checkers.history.assumptions import assume_option, field_options
-from splitbrain.checkers.history.synonyms import LOOKUPS
+from splitbrain.checkers.history.synonyms import CONTROLS, LOOKUPS
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.layout import Cells, Layout
 from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
@@ -126,6 +126,8 @@ class Outcomes:
         cell, succeeding = self._cell(source, cells), self._succeeding[source.path]
         # A flag that only a cas or a lock ever sets is padding on the other operations.
         is_padding = f not in CONDITIONAL and f not in succeeding and succeeding <= CONDITIONAL
+        if cell is None and succeeding and succeeding.issubset(CONTROLS) and f not in CONTROLS:
+            return None  # the field is about whole transactions, whatever its absence was declared to mean
         if cell is None and "null" not in source.words:
             if source.path in self._flags:
                 if f not in succeeding and (is_padding or is_observing(f)):

@@ -497,3 +497,15 @@ def test_put_and_get_without_a_key_may_be_those_of_a_queue(taken, as_queue, as_r
 def test_an_index_that_is_too_large_gets_a_message():
     with pytest.raises(HistoryError, match="give an integer of at most 18 digits"):
         check([event | {"index": event["index"] << 70} for event in jepsen_events([1, 2, 3, 4])])
+
+
+@pytest.mark.parametrize("meaning", ["fail", "info"])
+def test_a_missing_outcome_of_a_commit_says_nothing_about_statements(meaning):
+    def transaction(statement, **outcome):
+        return [{"op": "BEGIN"}, statement, {"op": "COMMIT", **outcome}]
+
+    steps = [*transaction(op("write", 1), outcome="ok"), *transaction(op("read", result=7), outcome="ok")]
+    steps += transaction(op("write", 2))
+    with pytest.raises(AmbiguousHistoryError, match=f"outcome=outcome:null={meaning}"):
+        check(in_turn(*steps), "serializable")
+    assert validity(in_turn(*steps), "serializable", fields=[f"outcome=outcome:null={meaning}"]) == "invalid"
