@@ -348,6 +348,8 @@ def programs(options, shape, path):
         ]
     if ".mapped" in path.suffixes:
         arguments += [f"--field={role}={name}" for role, name in OTHER_NAMES.items()]
+    if ".revisions" in path.suffixes:
+        arguments += ["--field", "ignore=results"]
     if ".joined" in path.suffixes:
         arguments += ["--order", "time"]
     found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}

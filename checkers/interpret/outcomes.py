@@ -182,6 +182,8 @@ class Outcomes:
         if not self._questions.is_new(path):
             return
         choices = {"fail": "it had no effect", "info": "it may have timed out"}
+        if cell is None:
+            choices["ok"] = "it succeeded"
         if f == "cas":
             choices["mismatch"] = "a cas found another value"
         offers = [

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers.history import (
     READS,
     SCAN,
     History,
+    Op,
     is_transaction,
     step_name,
 )
@@ -201,8 +202,16 @@ def _failed_read(history: History) -> str:
     has_transactions = any(is_transaction(op.value) for op in history.samples)
     if not (has_transactions or history.client_fs() & OBSERVERS):
         return ""
+    if _failed_read_among(history.samples) is None:
+        return ""
+    # Iterating over the lines would decode all of them first.
+    return _failed_read_among(map(history.lines.__getitem__, range(len(history)))) or ""
+
+
+def _failed_read_among(events: Iterable[Op]) -> str | None:
+    """Like `_failed_read`, but None if a read has succeeded after an update, which no further event changes."""
     attempted_read, has_succeeded, is_updated = "", False, False
-    for op in map(history.lines.__getitem__, range(len(history))):  # iterating would decode all events first
+    for op in events:
         if type(op.process) is not int:
             continue
         # For each step of a transaction, or else for the one operation: whether it reads.
@@ -216,7 +225,7 @@ def _failed_read(history: History) -> str:
                 attempted_read, has_succeeded = "", False
         if any(reads) and op.type == "ok":
             if is_updated:
-                return ""
+                return None
             has_succeeded = True
         elif reads and all(reads):
             attempted_read = op.f if op.f in OBSERVERS else _READING_TRANSACTION

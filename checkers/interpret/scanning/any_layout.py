@@ -82,7 +82,13 @@ class LayoutReader(Reader):
         if self.brackets not in allowed or self.count_at_bracket not in {0, len(self.records)}:
             raise UnusualError
         self.records.finish(reading.parsed)
-        return reading.read(self.records)
+        history = reading.read(self.records)
+        for column in (
+            scanner.layouts.values,
+            scanner.layouts.starts,
+        ):  # cycles would keep them during the check
+            column.allocate(0)
+        return history
 
 
 class TableReader(LayoutReader):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.docker import images, leftovers, limits, local_files, system_image
+from splitbrain.harness.clusters.docker import images, leftovers, limit_support, local_files, system_image
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     connect_engine,
@@ -104,7 +104,7 @@ def check(plan: Plan, system: Driver) -> None:
     local_files.require_linux_programs([*service.programs, *installed])
     unusable_shims: dict[str, str] = {}  # each kind that cannot work, with the reason
     with session(connect_engine()) as client:
-        limits.check(client, limits_of(plan))
+        limit_support.check(client, limits_of(plan))
         images.ensure(client, images.log_to_stderr, balancer=plan.config.via == "lb")
         if service.image is not None:
             images.get_or_pull(client, service.image, images.log_to_stderr)

@@ -27,6 +27,7 @@ import msgspec
 from splitbrain._origin import install_command
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.config.cluster_kinds import cluster_kind
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.abilities import BEFORE_SYNC
@@ -52,12 +53,13 @@ def why_unavailable(cluster: str) -> str:
     """Return why this kind of cluster cannot have FUSE disks here, with the remedy; "" if it can."""
     if not availability.is_linux():
         return "FUSE disks need splitbrain to run on Linux, on the machine of the nodes"
-    if cluster not in ("local", "docker"):
+    kind = cluster_kind(cluster)
+    if kind.programs not in ("machine", "copied") or kind.is_traced:
         return f"cluster {cluster!r} has no FUSE disk; use --cluster local or docker"
     if not mount.has_binding():
         return f"the package {mount.BINDING} is not installed; {install_command('fuse')}"
     is_root = os.geteuid() == 0
-    if cluster == "docker" and not (is_root and _is_engine_here()):
+    if kind.programs == "copied" and not (is_root and _is_engine_here()):
         other = ", or use --cluster local" if availability.available("local") else ""
         return f"a mount inside a container needs root on the Docker host; run splitbrain there{other}"
     return _trial_mount(is_root=is_root)
