@@ -4,10 +4,9 @@ Rules
     1. The first run of a system has the machine to itself. What it uses of CPU and memory gives the system's *width*:
        how many of its runs fit at once. A run then takes 1 / width of the machine.
     2. Only runs that have their own nodes, addresses and data are shared (`clusters.registry.can_share`).
-    3. The machine is *late* if it has had no idle time for `LATE_S` on end. The width of each run that met this beside
-       others is then halved.
-    4. Such a run is repeated alone if it shows only what lateness can cause (`CheckKind.depends_on_speed`). Any other
-       result counts at once.
+    3. The machine is *late* if it has had no idle time for `LATE_S` on end. A run that met this beside others, and
+       shows only what lateness can cause (`CheckKind.depends_on_speed`), is repeated alone, and its width is halved.
+       Any other result counts at once.
 """
 
 from __future__ import annotations
@@ -158,15 +157,13 @@ class Sharing:
         system = _system(config)
         if system not in self._widths and result.ops:
             self._widths[system] = self._measured_width(run)
-        if not (run.is_shared and run.is_late):
+        if not (run.is_shared and run.is_late and may_be_due_to_lateness(result)):
             return True
         if self._widths[system] == run.width:  # else another run has halved it
             self._widths[system] = width = run.width // 2
             self._say(
                 f"the machine was overloaded, so {config.system} now has {counted(width, 'run')} at a time"
             )
-        if not may_be_due_to_lateness(result):
-            return True
         name = f"the check {result.basic_check}" if result.basic_check else f"seed {result.seed}"
         self._say(f"{name} was run again alone, since the overload may explain this: {result.reason}")
         if result.run_dir is not None:

@@ -118,7 +118,7 @@ def test_only_what_a_late_machine_explains_is_run_again(monkeypatch, failure, is
     results = machine.run(outcome)
     assert (len(results), results[2].valid == "valid", beside[1:]) == (12, is_repeated, [0] * is_repeated)
     assert any("seed 2 was run again alone" in line for line in machine.said) == is_repeated
-    assert any("now has 2 runs at a time" in line for line in machine.said) == is_disturbed
+    assert any("now has 2 runs at a time" in line for line in machine.said) == is_repeated
 
 
 def test_a_stall_that_also_shows_alone_counts(monkeypatch):
