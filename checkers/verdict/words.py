@@ -23,7 +23,7 @@ _MEANINGS = {
     "G2-item": "a dependency cycle in which several transactions miss writes, as in write skew",
     "G2": "two inserts succeeded, although each required the other's row to be absent",
     "OTV": "a transaction missed a write of an earlier transaction (OTV stands for observed transaction vanishes)",
-    "fractured-read": "a transaction saw only some writes of another",
+    "fractured-read": "a transaction saw another's writes in one read, and not in a second",
     "lost-update": "two transactions read the same version of a key, and both wrote that key",
     "unexpected-element": "a read of a value that no transaction wrote",
     "internal": "a read contradicts earlier operations of its own transaction",

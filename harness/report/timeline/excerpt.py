@@ -83,7 +83,7 @@ _OUTAGES = KILLS | {"partition", "pause", "hold", "disk"}
 _WORD = re.compile(r"\w+")
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
 RESTART_LAG_S = 1.0  # a start this close to the heal of a kill belongs to it
-LOAD_ENDS = "the load ends; operations that begin later check the final state"
+LOAD_ENDS = "the load ends: only the final reads begin after this"
 BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
 
 

@@ -33,6 +33,7 @@ SLOW_US = 5_000  # from this delay on, a row states the time of arrival
 EXCERPT_CHARS = 96
 HEAD_CHARS, AFTER_KEY_CHARS = 16, 24  # of an excerpt whose key comes late
 ARROW = " > "
+NEAR_ROWS = 2  # a reply quotes a request that is further above it
 WORD_CHARS_MIN = 3  # shorter text amid binary data is most likely binary too
 _BINARY = "\N{MIDDLE DOT}"
 _ELLIPSIS = "\N{HORIZONTAL ELLIPSIS}"
@@ -63,7 +64,9 @@ def describe(capture: Capture, keys: Sequence[str], start_ns: int, end_ns: int) 
             unanswered.setdefault((message.src, message.dst, message.ports), (message.ended_us, contained))
         # The request of a reply may lack the key, as a blocking read of a queue does. A server has the lower port.
         is_lone_reply = contained and not reply_to and message.ports[0] < message.ports[1]
-        request = previous.data if is_lone_reply and previous and previous.src == message.dst else b""
+        is_far_reply = reply_to and all(other is not previous for other, *_ in found[-NEAR_ROWS:])
+        is_quoted = (is_lone_reply or is_far_reply) and previous and previous.src == message.dst
+        request = previous.data if is_quoted and previous else b""
         found.append((message, contained, reply_to, request))
 
     concerned = [number for number, (_, contained, reply_to, _) in enumerate(found) if contained or reply_to]

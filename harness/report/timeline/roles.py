@@ -65,7 +65,7 @@ class NodeRoles:
         role = self.role_at(completion)
         text = role.value if role else ""
         if role and all(period.is_polled for period in self._leaderships):  # it may have changed since a poll
-            text = "was not seen as leader" if role is Role.OTHER else "was last seen as leader"
+            text = "was not seen as leader" if role is Role.OTHER else "led at the last poll"
         return " and ".join(filter(None, ("was cut off" * self._is_cut_off(completion), text)))
 
     def of_failure(self, failure: Failure) -> Role | None:

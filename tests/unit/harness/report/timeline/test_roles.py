@@ -59,8 +59,8 @@ POLLED = [
 @pytest.mark.parametrize(
     ("node", "text"),
     [
-        ("n1", "was cut off and was last seen as leader"),
-        ("n2", "was last seen as leader"),
+        ("n1", "was cut off and led at the last poll"),
+        ("n2", "led at the last poll"),
         ("n3", "was not seen as leader"),
     ],
 )

@@ -147,6 +147,14 @@ def test_a_binary_message_has_its_size_and_only_text_that_may_mean_something():
     assert rows == ["16 bytes, binary, with the text: PUT k1 8", "3 bytes, binary"]
 
 
+def test_a_reply_quotes_a_request_that_is_far_above_it():
+    between = [(1000 * port, "api", port, b"get k1") for port in (51, 52)]
+    assert (
+        rows_of((0, "api", 50, b"add k1"), *between, (90_000, "db", 50, b"OK"))[-1]
+        == "OK   (in reply to: add k1)"
+    )
+
+
 def test_a_reply_quotes_its_request_that_lacks_the_key_and_precedes_the_interval():
     rows = rows_of((-5000, "api", 50, b"BRPOP jobs"), (1000, "db", 50, b"k1:7"))
     assert rows == ["k1:7   (in reply to: BRPOP jobs)"]
