@@ -22,11 +22,9 @@ def test_how_many_there_are():
 
 
 def test_the_headline_figures_are_those_of_the_measurements():
-    checked, run = re.search(
-        r"million reads and writes takes ([\d.]+) CPU s.*? takes ([\d.]+) s", README
-    ).groups()
+    checked, run = re.search(r"million operations takes ([\d.]+) CPU s.*? takes ([\d.]+) s", README).groups()
     page = (ROOT / "docs" / "measurements.md").read_text()
-    assert re.search(r"million reads and writes of unique values takes ([\d.]+) s", page)[1] == checked
+    assert re.search(r"\| JSON lines \|[^|]*\| ([\d.]+),", page)[1] == checked
     measured = (ROOT / "docs" / "measurements.md").read_text().partition("benchmarks/run_speed.py")[2]
     assert re.search(r"It takes\s([\d.]+) s", measured)[1] == run
 

@@ -4,23 +4,18 @@ import re
 
 import pytest
 
-from splitbrain import Config
-from splitbrain.harness.definition.config import Resolved
-from splitbrain.harness.search.subjects.base import Result, Task
-from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
+from splitbrain.harness.search.subjects.base import Result
 from splitbrain.harness.search.sweep.checklist import Checklist
 
 
 def test_a_basic_check_with_an_accepted_failure_is_not_called_failed():
-    config = Config(cluster="local", nodes=3, failover_s=0.0, restart_s=1.0)
     checklist = Checklist()
-    name = checklist.open(
-        Task(prepare(Resolved(config, ("failover_s",)), "campaign", variation="search"), 0)
-    )[0]
-    checklist.results[name.basic_check] = Result(0, "valid", broken=("linearizable",))
+    checklist._why_skipped = {NO_FAULTS_CHECK: None}
+    checklist.results[NO_FAULTS_CHECK] = Result(0, "valid", broken=("linearizable",))
     text = next(checklist.overview()).text
     assert text.startswith(f"1 of {len(checklist.applicable())} ran")
-    assert f"accepted failure: {name.basic_check}" in text
+    assert f"accepted failure: {NO_FAULTS_CHECK}" in text
     assert "failed" not in "\n".join(checklist.lines()).lower()
 
 
