@@ -46,7 +46,7 @@ def describe(capture: Capture, keys: Sequence[str], start_ns: int, end_ns: int) 
     patterns = {key: _pattern(key) for key in keys}
     unanswered: dict[tuple[str, str, tuple[int, int]], tuple[int, tuple[str, ...]]] = {}  # by direction
     latest: dict[frozenset[tuple[str, int]], Segment] = {}  # by connection
-    found = []
+    found: list[tuple[Segment, tuple[str, ...], tuple[str, ...], bytes]] = []
     for message in _messages(capture, end_ns // 1000):
         previous = latest.get(_connection(message))
         latest[_connection(message)] = message
