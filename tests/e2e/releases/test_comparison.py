@@ -24,7 +24,9 @@ def sample(folder, options):
 def test_no_verdict_is_wrong(tmp_path):
     found = sample(tmp_path, "--histories=120 --runs=4")
     assert [str(result) for result in found if result.kind in (comparison.WRONG, comparison.DEAD_END)] == []
-    assert Counter(result.kind for result in found)[comparison.RIGHT] > 90
+    kinds = Counter(result.kind for result in found)  # most drawn logs have a column that needs a question
+    assert kinds[comparison.RIGHT] > 50
+    assert kinds[comparison.RIGHT] + kinds[comparison.ANSWERED] + kinds[comparison.NEWLY_ANSWERED] > 110
 
 
 class Scripted:
