@@ -1,6 +1,5 @@
 """`confirm` says "fixed" only for the whole suite and today's code, and its result merges with that of a night."""
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
@@ -223,4 +222,5 @@ def test_a_real_failure_gets_an_exact_form_which_replay_and_confirm_use(cli, tmp
     assert [(form["cluster"], form["outcome"]) for form in replayed.json["forms"]] == [("sim", "identical")]
     assert f"on real time: splitbrain replay {folder} --cluster local" in replayed.stderr
     assert cli("replay", folder, "--cluster", "local", "--tries", 1, "--json").json["cluster"] == "local"
-    assert "it recurred on sim" in json.dumps(cli("confirm", "--json").json)
+    (finding,) = cli("confirm", "--json").json["findings"]
+    assert (finding["state"], finding["run_dir"]) == ("known", None)  # a failure on real time would be stored
