@@ -1,4 +1,4 @@
-"""What the input of a history says beyond its events. The judge gets this, and cannot reach the input itself."""
+"""The facts of a history's input beyond its events. The judge gets this, and cannot reach the input itself."""
 
 from __future__ import annotations
 

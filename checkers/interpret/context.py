@@ -1,4 +1,4 @@
-"""What the rules for one record know of its file, and the questions that several of them ask."""
+"""The facts of a file that the rules for one record need, and the questions that several of them ask."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Context:
             )
 
     def ask_about_zero(self, shape: Shape, observation: str) -> None:
-        """Ask whether a missing value is an omitted zero. `observation` continues a sentence on the record."""
+        """Ask whether a missing value is an omitted zero. `observation` continues the message on the record."""
         if ZEROS not in self.mapping.ignored and self.questions.is_new(ZEROS):
             self.questions.ask(
                 ZEROS,

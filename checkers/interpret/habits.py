@@ -43,7 +43,7 @@ class Shape(msgspec.Struct, gc=False):
 
 
 class Entry(msgspec.Struct, gc=False):
-    """What a record says: an event or a whole operation, without its process and its times.
+    """The content of a record: an event or a whole operation, without its process and its times.
 
     Attributes:
         argument: the value of the invocation.

@@ -6,7 +6,7 @@
     process  f   key  result  call   return  annotation  none, so the reader asks
 
 A *path* such as ``input.key`` names a field inside a request or a response. An *annotation* says how an operation was
-served, and never what it did or saw. To mend a misread file, add a name here, or let the reader ask.
+served, and never what it did or saw. To fix a misread file, add a name here, or let the reader ask.
 """
 
 from __future__ import annotations

@@ -197,7 +197,7 @@ class Reading:
             read = self._read_spans if layout.is_whole else self._read_events
             lines, locator = read(records, rows, found, layout)
         except HistoryError as error:
-            self.questions.raise_any()  # an answer may mend the error too
+            self.questions.raise_any()  # an answer may fix the error too
             raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
         if layout.has("f") and not layout.sources("f")[0].words:
             self.origin = replace(self.origin, name_field=layout.path("f"))

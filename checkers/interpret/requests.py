@@ -1,4 +1,4 @@
-"""What an operation asked for: its name, its key and its argument.
+"""The request of an operation: its name, its key and its argument.
 
     record                                      for a built-in model
     cas, old: 1, new: 2                         cas [1, 2]

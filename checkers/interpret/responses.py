@@ -1,4 +1,4 @@
-"""What an operation returned, and what its result says about its outcome.
+"""The result of an operation, and the outcome that it implies.
 
     record                                      for a built-in model
     get, result: 7                              ok, 7

@@ -1,4 +1,4 @@
-"""What the reads that lock their rows, such as ``SELECT ... FOR UPDATE``, require at every isolation level.
+"""The guarantees of reads that lock their rows, such as ``SELECT ... FOR UPDATE``, at every isolation level.
 
     transaction   on the row x                     commits at   counts as
     A             locking read -> 0, update to 1   15..16       a cas from 0 to 1

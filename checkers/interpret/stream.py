@@ -127,40 +127,43 @@ class LineReader:
         if filled == self._filled or len(filled) > FIELDS_MAX:
             return
         self._filled = filled
-        names = {field_of(name): name for name in filled}
+        names = {field_of(name): name for name in filled}  # by path
+        if len(names) < len(filled):
+            return
         layout = layout_of([path for path in names if path not in self.mapping.ignored], self.mapping)
-        sources = [source for role in _TYPES for source in layout.sources(role)]
-        renamed = {source.role: names[source.path] for source in sources if source.path in names}
-        taken = set(renamed.values())
-        if len(names) < len(filled) or len(taken) < len(sources):
+        by_role = _names_by_role(layout, names)
+        if by_role is None:
             return
-        if layout.questions.are_open or any(
-            one.words or one.path in (*REQUESTS, *RESPONSES) for one in sources
-        ):
-            return
+        for path, constant in (self._constants or {}).items():
+            if type(constant) is not str or path not in names:
+                return
+        with suppress(ValueError):  # a name needs escapes
+            self._decoder = msgspec.json.Decoder(self._struct(names, by_role), float_hook=parse_number).decode
+            self._has_time_ns = layout.has("time") and layout.path("time") == "time_ns"
+
+    def _struct(self, names: dict[str, str], by_role: dict[str, str]) -> type[msgspec.Struct]:
+        """Return the type of the lines with these names. It has an attribute for every role."""
         fields: list[Any] = [
-            (role, _TYPES[role]) if role in REQUIRED else (role, _TYPES[role], None) for role in renamed
+            (role, _TYPES[role]) if role in REQUIRED else (role, _TYPES[role], None) for role in by_role
         ]
-        constants = self._constants or {}
+        renamed = dict(by_role)
         for path, name in names.items():
-            if name not in taken:
-                renamed[other := f"other{len(fields)}"] = name
-                is_known = path in self.mapping.ignored or (
-                    path in self._annotations and role_of(path) != "time"
-                )
-                fields.append(
-                    (other, Literal[constants[path]])
-                    if path in constants
-                    else (other, Any if is_known else None, None)
-                )
-        if all(type(constant) is str and path in names for path, constant in constants.items()):
-            absent = dict.fromkeys(_TYPES.keys() - renamed.keys())
-            with suppress(ValueError):  # a name needs escapes
-                struct = msgspec.defstruct(
-                    "Line", fields, namespace=absent, rename=renamed, kw_only=True, forbid_unknown_fields=True
-                )
-                self._decoder = msgspec.json.Decoder(struct, float_hook=parse_number).decode
-                self._has_time_ns = layout.has("time") and layout.path("time") == "time_ns"
+            if name not in by_role.values():
+                attribute = f"other{len(fields)}"
+                renamed[attribute] = name
+                fields.append((attribute, *self._type_and_default(path)))
+        absent = dict.fromkeys(_TYPES.keys() - by_role.keys())
+        return msgspec.defstruct(
+            "Line", fields, namespace=absent, rename=renamed, kw_only=True, forbid_unknown_fields=True
+        )
+
+    def _type_and_default(self, path: str) -> tuple[Any, ...]:
+        """Describe a field without a role: a constant is required, an ignored one is free, and any other is null."""
+        if self._constants and path in self._constants:
+            return (Literal[self._constants[path]],)
+        if path in self.mapping.ignored or (path in self._annotations and role_of(path) != "time"):
+            return Any, None
+        return None, None
 
     def _decode(self, number: int, line: bytes) -> tuple[Op, bool, bool, Any]:
         """Return the event, whether it has an index and a ``time_ns``, and its time in any other field."""
@@ -252,6 +255,22 @@ class LineReader:
                 f"{self.source}: the history is invalid in the order of its lines, but events with equal times may be "
                 f"concurrent: {_OFFLINE}, or give --order lines"
             )
+
+
+def _names_by_role(layout: Layout, names: dict[str, str]) -> dict[str, str] | None:
+    """Return the name of the field of each role; None unless each is a top-level field that is taken as it is."""
+    if layout.questions.are_open:
+        return None
+    by_role: dict[str, str] = {}
+    for role in _TYPES:
+        for source in layout.sources(role):
+            name = names.get(source.path)
+            if name is None or role in by_role or name in by_role.values():
+                return None
+            if source.words or source.path in (*REQUESTS, *RESPONSES):
+                return None
+            by_role[role] = name
+    return by_role
 
 
 def _is_before(time: Any, other: Any) -> bool:

@@ -1,4 +1,4 @@
-"""What the nodes of a virtual cluster told each other: the capture in a rerun of a failure, and `contents.json`.
+"""The messages between the nodes of a virtual cluster: the capture in a rerun of a failure, and `contents.json`.
 
 A capture stays in memory. Only excerpts of its messages are stored (`harness.report.timeline.messages`), and none at
 all if the run has secrets: a server may encode those in ways that masking cannot recognize.

@@ -1,4 +1,4 @@
-"""What all scanners share: the options of their file, their lexer, and the loop that feeds them buffers."""
+"""The shared parts of scanners: the options of their file, their lexer, and the loop that feeds them buffers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ BUFFER_BYTES = 1 << 16
 
 
 class File(NamedTuple):
-    """What is known of a file before it is read. `order` and `mapping` are the user's options."""
+    """A file that is yet to be read. `order` and `mapping` are the user's options."""
 
     form: str
     source: str

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class SubjectKind(NamedTuple):
-    """What is known of a kind of subject without loading it.
+    """The traits of a kind of subject that are known without loading it.
 
     Attributes:
         has_workload: the plan has the operations, and the time limit ends them. Otherwise the user's code decides both,

@@ -71,7 +71,7 @@ class _Config(msgspec.Struct):
 
 
 class _Plan(msgspec.Struct):
-    """What a timeline needs of `harness.definition.plan.Plan`."""
+    """The part of `harness.definition.plan.Plan` that a timeline needs."""
 
     config: _Config = msgspec.field(default_factory=_Config)
     ops: list[msgspec.Raw] = []

@@ -92,7 +92,7 @@ class Kind(NamedTuple):
 
     @property
     def title(self) -> str:
-        """What users read. They know one plan of a failure, whichever file it is in; `name` is for stored data."""
+        """The name for users. They know one plan of a failure, whichever file it is in; `name` is for stored data."""
         if self.group == "slow":
             return f"its plan, {self.slowdown} times slower"
         if self.plan is not None:
