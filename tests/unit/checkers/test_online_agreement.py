@@ -163,7 +163,7 @@ def test_the_fast_way_through_a_line_changes_no_value(fields):
             return str(error)
 
     rng, fast_count = random.Random(1), 0
-    for _ in range(300):
+    for _ in range(2000):
         names = [*list(CELLS)[:3], "host", *rng.sample(list(CELLS)[3:], rng.randrange(6))]
         fast, general = (LineReader("h", NO_MAPPING.extended(fields), is_in_order=True) for _ in range(2))
         fast.has_header = general.has_header = rng.random() < 0.3
@@ -176,4 +176,4 @@ def test_the_fast_way_through_a_line_changes_no_value(fields):
             assert outcome(fast, line) == expected, line
             if not expected.startswith("("):
                 break
-    assert fast_count > 300
+    assert fast_count > 2000
