@@ -68,7 +68,8 @@ def commands(page):
 
 def findings():
     """Return the command that replays each saved finding."""
-    return [command for command in commands("docs/findings.md") if command.startswith("splitbrain replay ")]
+    folders = re.findall(r"examples/failures/[\w-]+", (ROOT / "docs/findings.md").read_text())
+    return [f"splitbrain replay {folder}" for folder in folders]
 
 
 def exit_code(command):

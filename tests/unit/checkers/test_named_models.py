@@ -175,7 +175,9 @@ def test_the_command_line_wins_over_the_header():
 def test_an_assumption_equals_its_released_spelling(word, assumption):
     assert mapping_of([f"assume={assumption.name}"]) == mapping_of([f"ignore={word}"])
     page = (Path(__file__).parents[3] / "docs/history-rules.md").read_text()
-    assert f"| `{assumption.name}` | " in page
+    table = page.partition("### Named assumptions")[2]
+    names = [line.split("|")[1] for line in table.splitlines() if line.startswith("|")]
+    assert f"`{assumption.name}`" in "".join(names)
 
 
 @pytest.mark.parametrize("judge", [check, online])
