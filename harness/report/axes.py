@@ -8,14 +8,11 @@ from typing import NamedTuple
 
 from splitbrain.checkers.verdict.text import xml_text
 from splitbrain.harness.store.results import StoredFault
-from splitbrain.nemesis.plan.faults import FAULT_TYPES, name_of
 from splitbrain.nemesis.plan.kinds import KINDS
-from splitbrain.nemesis.plan.schedule import kind_in
 
 OK_COLOUR, INFO_COLOUR, FAIL_COLOUR = "#2c6fbb", "#e08a00", "#c2185b"
 TIME_TICKS = 10
 SHADE_OF_OTHERS = "#dddddd"  # user-defined kinds of fault
-FAULT_NAMES = frozenset(map(name_of, FAULT_TYPES))
 
 
 class Band(NamedTuple):
@@ -37,8 +34,7 @@ def bands_of(faults: Iterable[StoredFault], end_s: float) -> list[Band]:
     """Return a band for each injected fault; one that was never healed lasts to the end."""
     return [
         Band(
-            # In old results, `kind` is only the fault's type. Then take the kind from the id, if that has one.
-            (fault.kind in FAULT_NAMES and kind_in(fault.id)) or fault.kind,
+            fault.kind,
             fault.start_s,
             end_s if fault.stop_s is None else fault.stop_s,
             f"{fault.text} ({fault.proof})",

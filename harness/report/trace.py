@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers import Op, encode_op, read_history
+from splitbrain.checkers import Op, encode_op
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError
 from splitbrain.harness.clusters import make_cluster
@@ -23,9 +23,7 @@ from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObserver
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.run import runner
-from splitbrain.harness.run.checks import report
-from splitbrain.harness.run.checks.migrations import failures_in
-from splitbrain.harness.run.checks.workload import check_workload
+from splitbrain.harness.run.checks import migrations, report
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.events import Message, Trace
@@ -124,18 +122,13 @@ def _messages(run_dir: Path, plan: Plan, failure: Failure | None) -> Trace:
 
 
 def save_again(run_dir: Path, plan: Plan, result: Results) -> None:
-    """Write trace.json for a stored run of any version; an old one is checked again to get its failure and figures."""
+    """Write trace.json for a stored run. If its results lack the failures, the file also gets those of a new check."""
     if result.valid is not False:
         return
     if result.failures is not msgspec.UNSET:
         save(run_dir, plan, result)
         return
-    # The release stored no failures. Take the first that a check of the history finds, or else one inside the nodes.
-    ops = read_history(stored(run_dir / files.HISTORY)).lines
-    checks = [check for check in check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
-    failure = next(filter(None, (check.failure for check in checks)), None)
-    if failure is None and result.wrong_s:
-        failure = next(iter(failures_in(result, ops)), None)
+    checks, failure = migrations.check_again(run_dir, plan, result)
     result_trace = (
         _messages(run_dir, plan, failure) if failure else trace(plan, run_dir / files.HISTORY, None)
     )

@@ -59,7 +59,7 @@ def events_sha256(run_dir: Path) -> str:
 
 
 def difference(recorded: bytes, replayed: bytes) -> str:
-    r"""Quote the first lines in which two histories differ, ignoring their headers and the formats of releases.
+    r"""Quote the first lines in which two histories differ, ignoring their headers and what `same_values` ignores.
 
     >>> difference(b'{"delay_ms":5}\n{"value":1}', b'{"delay_ms":5.0}\n{"value":2}')
     'the histories differ from line 2: recorded {"value":1}, now {"value":2}'

@@ -62,9 +62,7 @@ class Trace(msgspec.Struct, omit_defaults=True):
 
     Attributes:
         messages: the last ones before the failure.
-        wrong_s: the time of the failure, if the results lack it.
-        checks: the results of the checks, for a run of an old release whose `results.json` lacks their drawings.
-        failure: the failure, if `results.json` lacks it.
+        wrong_s, checks, failure: what the results lack; see `harness.store.migrations.with_trace`.
     """
 
     messages: list[Message] = []

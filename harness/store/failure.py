@@ -19,17 +19,11 @@ CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "
 STALL = "stall"  # a lack of progress outside the phase of `--liveness`
 #: The anomaly of a violation of a model that could not be classified.
 UNCLASSIFIED = "not linearizable"
-#: The anomalies that a fatal signal had in earlier releases: without output, or after the last frame of a backtrace.
-_UNNAMED_CRASH = re.compile(r"crash: (nothing$|## +# +in |@ +# |\S*\(\S*\) ?\[#\]$)")
 #: The anomaly of replicas that differ. Its wording depends on how many nodes are on each side.
 DIFFERENT_REPLICAS = re.compile(" (holds another state|hold other states) than ")
 ANOMALY_CHARS = 160
 #: A word of a message, which may be the name of a node or a key.
 WORD = re.compile(r"[^\W_]+")
-#: The file and the function with which the anomaly of a panic ends, after release 0.8.0.
-_SOURCE = re.compile(r" \[[\w.+-]+\.[a-z]+(: [^\]]+)?\]$")
-#: What blank lines around a node's last line of output left in the anomaly of a crash, up to release 0.8.0.
-_BLANK_LINES = re.compile(r"^crash: (?:/ )?(.+) /$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,13 +100,15 @@ def is_same_anomaly(first: str, second: str) -> bool:
     >>> is_same_anomaly("crash: ## # in coro_init+#f", "crash: SIGABRT in save")
     True
     """
-    shorter, longer = sorted((first, second), key=lambda text: (not _UNNAMED_CRASH.match(text), len(text)))
-    if longer.startswith("crash: SIG") and (
-        longer.startswith(f"{shorter} in ") or _UNNAMED_CRASH.match(shorter)
-    ):
+    from splitbrain.harness.store import migrations  # noqa: PLC0415 - slow to load
+
+    if not {first, second}.isdisjoint({"", UNCLASSIFIED}):
         return True
-    is_unnamed = not {first, second}.isdisjoint({"", UNCLASSIFIED})
-    return is_unnamed or names_anomaly(first, second) or names_anomaly(second, first)
+    for one, other in ((first, second), (second, first)):
+        is_signal = other.startswith("crash: SIG")
+        if is_signal and (other.startswith(f"{one} in ") or migrations.is_unnamed_signal(one)):
+            return True
+    return names_anomaly(first, second) or names_anomaly(second, first)
 
 
 def with_source(anomaly: str, source: str) -> str:
@@ -122,27 +118,17 @@ def with_source(anomaly: str, source: str) -> str:
 
 
 def names_anomaly(saved: str, anomaly: str) -> bool:
-    """Whether `saved` is this anomaly, or its name in an earlier release.
-
-    Up to 0.10.0 no name had a phase. Up to 0.8.0 a panic lacked its file and function, and up to 0.6.0 a message on the
-    next line.
+    """Whether a saved name stands for this anomaly. A name without a phase covers both phases.
 
     >>> [names_anomaly(saved, "G2 in the final state") for saved in ("G2", "G2 during the load")]
     [True, False]
     >>> names_anomaly("n# holds another state than n#, n#", "n#, n# hold other states than n#")
     True
-    >>> names_anomaly("panicked at log.rs:#:#:", "panicked at log.rs:#:#: gap")
-    True
-    >>> [names_anomaly(saved, "panic: gap [log.go: add]") for saved in ("panic: gap", "panic: gap [log.go: cut]")]
-    [True, False]
-    >>> names_anomaly("crash: / out of memory /", "crash: out of memory")
-    True
     """
-    if saved == without_phase(anomaly) or _BLANK_LINES.sub(r"crash: \1", saved) == anomaly:
+    if saved in (anomaly, without_phase(anomaly)):
         return True
     if DIFFERENT_REPLICAS.search(saved) and DIFFERENT_REPLICAS.search(anomaly):
         return True
-    message = _SOURCE.sub("", anomaly)
-    if message != anomaly and len(anomaly) == ANOMALY_CHARS and not _SOURCE.search(saved):
-        saved = saved[: len(message)]
-    return saved in (anomaly, message) or (saved.endswith(":") and anomaly.startswith(f"{saved} "))
+    from splitbrain.harness.store import migrations  # noqa: PLC0415 - slow to load
+
+    return migrations.is_former_name(saved, anomaly)

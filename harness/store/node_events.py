@@ -107,7 +107,7 @@ def encode(events: Iterable[NodeEvent]) -> bytes:
 
 
 def read(file: Path) -> list[NodeEvent]:
-    """Read the file of any release, up to its first damaged line; a missing file has no events."""
+    """Read the file up to its first damaged line; a missing file has no events."""
     from splitbrain.checkers.formats.unpack import open_lines  # noqa: PLC0415 - a scenario needs no readers
 
     events = []

@@ -10,6 +10,7 @@ import functools
 import hashlib
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import msgspec
@@ -68,7 +69,7 @@ def encode(version: Version) -> bytes:
 
 
 def of_run(run_dir: Path) -> Version | None:
-    """The version that recorded the run; None for a run that is older than `version.json`, or if that is damaged."""
+    """The version that recorded the run; None if its `version.json` is missing or damaged."""
     file = run_dir / files.VERSION
     try:
         return msgspec.json.decode(unpack.read_text(file, str(file)).data, type=Version)
@@ -89,3 +90,21 @@ def checkout_commit(folder: Path) -> str | None:
     except (OSError, subprocess.SubprocessError):  # no git, no checkout, or one that belongs to another user
         return os.environ.get("GITHUB_SHA") or os.environ.get("CI_COMMIT_SHA")
     return process.stdout.strip()
+
+
+def file_of(cls: type) -> Path | None:
+    """Return the file that defines a class; None for a built-in one."""
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+    return Path(file) if file else None
+
+
+def is_own(file: Path) -> bool:
+    """Whether a file is part of splitbrain, and so no tested code."""
+    return any(map(file.resolve().is_relative_to, _own_folders()))
+
+
+@functools.cache
+def _own_folders() -> list[Path]:
+    root = Path(splitbrain.__file__).parent
+    # In a checkout, the subpackages are links that lead out of the root.
+    return [root.resolve(), *((root / package).resolve() for package in PACKAGES)]

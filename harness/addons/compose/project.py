@@ -215,7 +215,7 @@ def resources_of(
             yield "container", container
     for resource in networks_and_volumes(client, LABEL):
         name = resource.attrs["Labels"][LABEL]
-        # Releases up to 0.5.0 kept a fixed `name`, and the user's own project may have adopted that resource since.
+        # The user's own project may have adopted a resource that has a fixed `name`.
         if is_wanted(name) and str(resource.name).startswith(name):
             yield type(resource).__name__.lower(), resource
 

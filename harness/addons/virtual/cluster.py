@@ -32,8 +32,8 @@ from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.divergence import CPU_FEATURES, KERNEL
 from splitbrain.harness.store.facts import LogMatch
 from splitbrain.harness.store.files import HISTORY
-from splitbrain.harness.store.own_files import is_own
 from splitbrain.harness.store.refused_calls import explanation, quoted_in
+from splitbrain.harness.store.version import is_own
 from splitbrain.nemesis.sites import SiteListener, Visit
 from splitbrain.nemesis.target import ClockRule, Ruleset
 

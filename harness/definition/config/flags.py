@@ -18,8 +18,8 @@ from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness.assume_flag import add_assume_flag
 from splitbrain.harness.definition.config import durations
 from splitbrain.harness.definition.config.credentials.settings import concealed
-from splitbrain.harness.definition.config.model import Config, as_tuple, changed_settings
-from splitbrain.harness.definition.config.paths import from_here, map_paths, values_of
+from splitbrain.harness.definition.config.model import Config, as_tuple, changed_settings, values_of
+from splitbrain.harness.definition.config.paths import from_here, map_paths
 from splitbrain.harness.definition.config.requirements import (
     for_campaign,
     for_single_run,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self, TypeAlias, cast
 
@@ -292,6 +292,32 @@ def as_tuple(paths: str | Path | Sequence[str] | None) -> tuple[str, ...]:
     if not paths:
         return ()
     return (str(paths),) if isinstance(paths, str | Path) else tuple(paths)
+
+
+def subject_values(config: Config) -> dict[str, Any]:
+    """Return the settings that the user's async test keeps apart from the others; none for a workload."""
+    return {} if config.scenario is None else msgspec.structs.asdict(config.scenario)
+
+
+def with_subject_values(config: Config, **values: Any) -> Config:
+    """Return the configuration with some of its `subject_values` replaced, if it has any."""
+    scenario = config.scenario and msgspec.structs.replace(config.scenario, **values)
+    return msgspec.structs.replace(config, scenario=scenario)
+
+
+def values_of(config: Config) -> dict[str, Any]:
+    """Return the settings by the names of their rows, including the paths among the `subject_values`."""
+    values = msgspec.structs.asdict(config)
+    if scenario := values.pop("scenario"):
+        values |= {"scenario": scenario.test, "fault_plan": scenario.fault_plan}
+    return values
+
+
+def with_values(config: Config, values: Mapping[str, Any]) -> Config:
+    """Return the configuration with these settings replaced; the inverse of `values_of`."""
+    merged = {**values_of(config), **values}
+    test, fault_plan = merged.pop("scenario", None), merged.pop("fault_plan", None)
+    return with_subject_values(msgspec.structs.replace(config, **merged), test=test, fault_plan=fault_plan)
 
 
 def changed_settings(config: Config) -> dict[str, Any]:

@@ -28,11 +28,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from splitbrain.harness import parts
 from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS
-from splitbrain.harness.definition.config.model import Config
+from splitbrain.harness.definition.config.model import Config, values_of, with_values
 from splitbrain.harness.definition.config.own_code import absolute, map_command, short
 from splitbrain.harness.definition.config.table import SETTINGS, Setting
 
@@ -213,7 +213,7 @@ def with_files_of(config: Config, source: Config) -> Config:
     values = {name: value for name, value in values_of(source).items() if SETTINGS[name].path}
     if short(source.workload) != short(config.workload):  # compare the names without their directories
         del values["workload"]
-    return _with_values(config, values)
+    return with_values(config, values)
 
 
 def map_paths(config: Config, change: Callable[[Setting, Path], Path]) -> Config:
@@ -226,7 +226,7 @@ def map_paths(config: Config, change: Callable[[Setting, Path], Path]) -> Config
 
 
 def _map_texts(config: Config, change: Callable[[Setting, str], str]) -> Config:
-    return _with_values(config, _map_values(values_of(config), config.cluster, change))
+    return with_values(config, _map_values(values_of(config), config.cluster, change))
 
 
 def _map_values(
@@ -248,22 +248,6 @@ def _map_values(
         for name, row in _INPUT_PATH_SETTINGS.items()
         if name in values and not (row.path == "directory" and has_remote_programs)
     }
-
-
-def values_of(config: Config) -> dict[str, Any]:
-    """Return the settings by the names of their rows, including the paths inside `Config.scenario`."""
-    values = asdict(config)
-    if scenario := values.pop("scenario"):
-        values |= {"scenario": scenario.test, "fault_plan": scenario.fault_plan}
-    return values
-
-
-def _with_values(config: Config, values: Mapping[str, Any]) -> Config:
-    """Return the configuration with these settings replaced; the inverse of `values_of`."""
-    merged = {**values_of(config), **values}
-    test, fault_plan = merged.pop("scenario", None), merged.pop("fault_plan", None)
-    scenario = config.scenario and replace(config.scenario, test=test, fault_plan=fault_plan)
-    return replace(config, scenario=scenario, **merged)
 
 
 def map_name(name: str, change: Callable[[Path], Path]) -> str:

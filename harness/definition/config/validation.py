@@ -18,7 +18,7 @@ import msgspec
 from splitbrain.harness import parts
 from splitbrain.harness.definition.config.credentials.masking import mask_value
 from splitbrain.harness.definition.config.durations import in_unit_of
-from splitbrain.harness.definition.config.model import Config, ScenarioConfig, as_tuple
+from splitbrain.harness.definition.config.model import Config, ScenarioConfig, as_tuple, subject_values
 from splitbrain.harness.definition.config.paths import is_image_archive
 from splitbrain.harness.definition.config.table import (
     FILE_NAME_BYTES_MAX,
@@ -168,10 +168,8 @@ def _values_to_check(config: Config) -> Iterator[tuple[Setting, Any]]:
         for name in conventions.unlimited_settings(config):
             del values[name]
     yield from ((SETTINGS[name], value) for name, value in values.items())
-    # A scenario keeps some settings in `config.scenario`, where they have their own limits. None has no such fields.
-    for name, row in SCENARIO_SETTINGS.items():
-        if hasattr(config.scenario, name):
-            yield row, getattr(config.scenario, name)
+    own_values = subject_values(config)  # these have their own limits
+    yield from ((row, own_values[name]) for name, row in SCENARIO_SETTINGS.items() if name in own_values)
 
 
 def _not_allowed(row: Setting, value: Any) -> ConfigError:

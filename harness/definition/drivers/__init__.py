@@ -33,6 +33,11 @@ def by_name(name: str) -> Driver:
     return ExternalDriver(system_at(name), name)
 
 
+def is_reference(name: str) -> bool:
+    """Whether a system is the reference system, whose code is part of splitbrain and also runs in the simulator."""
+    return name == RAFT
+
+
 def names() -> tuple[str, ...]:
     """Return the names of all known systems."""
     return RAFT, *parts.load("built-in adapters").names()

@@ -24,7 +24,7 @@ def page_of(run_dir: Path) -> str:
     """Return the page of a run, as HTML.
 
     Args:
-        run_dir: a run directory of any release. It may be compressed, and the run may still be in progress.
+        run_dir: a run directory. It may be compressed, and the run may still be in progress.
 
     Raises:
         ConfigError: the directory holds no run.

@@ -19,12 +19,8 @@ class Reign(NamedTuple):
     term: int | None
 
 
-def reigns_of(run_dir: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ()) -> list[Reign]:
-    """Return the periods of leadership in order.
-
-    `deaths` gives each killed node with the time in microseconds, since the events of releases up to 0.3.0 lack kills.
-    """
-    kills = (NodeEvent(at_us / 1e6, node, "killed") for node, at_us in deaths)
+def reigns_of(run_dir: Path, end_us: int, kills: Sequence[NodeEvent] = ()) -> list[Reign]:
+    """Return the periods of leadership in order. `kills` are further events that end them."""
     return [
         Reign(
             period.node,

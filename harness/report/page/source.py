@@ -1,7 +1,7 @@
 """`Source`: all the data that the HTML report (the page) shows, and how it is read from a run directory.
 
-The directory may come from any release. A check's text cites an operation by the index of its invocation in the
-history; the function `mentioned` extracts those indexes from lines of text.
+A check's text cites an operation by the index of its invocation in the history; the function `mentioned` extracts
+those indexes from lines of text.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.checkers.verdict.figures import Figure
 from splitbrain.harness import parts
+from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.config.paths import map_name
 from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
@@ -42,8 +43,7 @@ from splitbrain.harness.report.page.operations import (
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.excerpt import Excerpt
 from splitbrain.harness.report.timeline.names import NodeNames
-from splitbrain.harness.run.checks.migrations import deaths_of
-from splitbrain.harness.store import files, inevitability, node_logs
+from splitbrain.harness.store import files, inevitability, migrations, node_logs
 from splitbrain.harness.store.events import Message, Trace
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.inevitability import Inevitability
@@ -57,16 +57,8 @@ LOG_LINES_MAX = 5_000
 EVENT_US = 1000
 
 
-class _Config(msgspec.Struct):
-    """What a page needs of `harness.definition.config.Config`."""
-
-    system: str = ""
-    workload: str = ""
-    cluster: str = "sim"
-    bug: str | None = None
-    concurrency: int = 0
-    time_limit_s: float = 0.0
-    scenario: dict[str, Any] | None = None
+class _Config(Config, frozen=True, forbid_unknown_fields=False):
+    """The settings of a stored plan. A page ignores those that it does not know."""
 
 
 class _Plan(msgspec.Struct):
@@ -183,7 +175,7 @@ class Source:
         lines = [line for _, check in self.checks(valid=False) for line in check.lines]
         if proof or self.failure:  # add the operations that a hint names as a possible cause
             return proof | mentioned(line for line in lines if CAUSE_HINT in line)
-        # An old run or a bare history may have only the text of its evidence.
+        # There is only the text of the evidence, as for a bare history.
         return mentioned(line for line in lines if "note:" not in line)
 
     @property
@@ -236,7 +228,7 @@ class Source:
             yield "longest outage", f"{outage.seconds:.2f} s"
         elif exercised.get("searched_s"):
             yield "longest outage", "none"
-        elif availability:  # a run of an earlier release
+        elif availability:  # no search for outages has finished
             yield "longest outage under load", f"{availability['longest_outage_s']:.2f} s"
         if "leader_changes" in exercised:
             yield "leader changes", f"{exercised['leader_changes']:,}"
@@ -260,9 +252,8 @@ def _times(row: Sequence[int]) -> str:
 
 def _title(plan: _Plan) -> str:
     config = plan.config
-    # A scenario is a user's test that runs by itself, unless it drives a cluster of the configured system.
-    if config.scenario is not None and not config.scenario.get("on_cluster"):
-        return f"scenario {short(config.system)}, seed {plan.seed}"
+    if not config.subject_kind.has_system:
+        return f"{config.subject_kind.name} {short(config.system)}, seed {plan.seed}"
     bug = f" with the seeded bug {config.bug}" if config.bug else ""
     system, workload = (
         short(name) if parts.prefix_of(name) else map_name(name, lambda path: Path(path.name))
@@ -290,32 +281,27 @@ def read(run_dir: Path) -> Source:
     if stored(run_dir / files.TRACE).exists():
         trace = _decoded(run_dir / files.TRACE, Trace)
 
-    # What the results lack, such as the drawings of an old release or the failure, comes from trace.json.
-    failure = trace.failure
-    wrong_s = trace.wrong_s  # the time of the earliest failure; an old run may have it without a `Failure`
     if results is None:  # the run is not over
         figures = {}
+        failure = None
         faults: Sequence[StoredFault] = ()
         has_failed = False
         op_count = 0
         length_us = int(plan.config.time_limit_s * 1e6)
     else:
-        results = replace(results, details=results.details | trace.checks)
+        results = migrations.with_trace(results, trace)
         figures = _figures(results)
+        failure = results.failure
         faults = results.fault_events
-        has_failed = results.valid is False or results.failure is not None
+        has_failed = results.valid is False or failure is not None
         op_count = results.ops
         length_us = int(results.sim_seconds * 1e6)
-        if results.failure is not None:
-            failure = results.failure
-        if results.wrong_s is not msgspec.UNSET:
-            wrong_s = results.wrong_s
 
     failure_us: int | None = None
     if failure is not None:
         failure_us = failure.time_ns // 1000
-    elif wrong_s is not None:
-        failure_us = int(wrong_s * 1e6)
+    elif results is not None and isinstance(results.wrong_s, float):
+        failure_us = int(results.wrong_s * 1e6)
 
     history = run_dir / files.HISTORY
     try:
@@ -350,7 +336,7 @@ def read(run_dir: Path) -> Source:
         clients=plan.config.concurrency,
         results=results,
         operations=table,
-        reigns=nodes.reigns_of(run_dir, end_us, deaths_of(faults, plan.nodes)),
+        reigns=nodes.reigns_of(run_dir, end_us, migrations.kills_in(faults, plan.nodes)),
         bands=bands_of(faults, end_us / 1e6),
         figures=figures,
         story=_text(run_dir / files.STORY),
@@ -379,7 +365,7 @@ def _figures(results: Results) -> dict[str, Figure]:
         if check.figure:
             figure = msgspec.convert(check.figure, Figure)
             cited_indexes = mentioned(check.lines)
-            # Earlier releases could store the figure of another cycle than the one in the text.
+            # Leave out a figure of another cycle than the one in the text.
             if not cited_indexes or any(box.index in cited_indexes for box in figure.boxes):
                 figures[name] = figure
     return figures

@@ -79,7 +79,7 @@ class _Plan(msgspec.Struct):
 
 
 def has_shrunk_plan(run_dir: Path) -> bool:
-    """Whether a shrinker has made a stored run's plan. Earlier releases do not say so, so any tiny plan counts too."""
+    """Whether a shrinker has made a stored run's plan. Any tiny plan counts too."""
     plan = _plan_of(run_dir)
     return plan.is_shrunk or 0 < len(plan.ops) <= OPERATIONS_MAX
 

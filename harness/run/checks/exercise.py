@@ -22,7 +22,7 @@ from itertools import islice
 import msgspec
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, setting
+from splitbrain.harness.definition.config.obstacles import Cause, Obstacle
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.store.stall import Outage, Stall
 from splitbrain.nemesis.sites import KILL, POWER_LOSS, SITES_MAX, SiteFaults, added, can_inject
@@ -96,8 +96,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         machine_load: the highest of the runs; see `RunRecord`.
         judged_writes, backed_writes: see `harness.store.quorums.Quorums`.
         harmless_proofs, proofs_s: by kind of suspicion, the proofs that showed nothing; and the time of all proofs.
-        gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
-            `narrowing`. It is derived from them, and only read from the files of earlier releases.
     """
 
     failover_s: float | None = None
@@ -115,7 +113,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     services: dict[str, int] = {}
     site_faults: SiteFaults = {}
     profile: str = ""
-    gaps: dict[str, str] = {}
     situations: dict[str, int] = {}
     armed: dict[str, int] = {}
     fired: dict[str, int] = {}
@@ -124,16 +121,12 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     disk_limits: tuple[str, ...] = ()
     name_words: dict[str, list[str]] = {}
     kinds: dict[str, int] = {}
-    left_out: dict[str, str] = {}
     hints: tuple[str, ...] = ()
     workloads: dict[str, int] = {}
     successes: dict[str, int] = {}
     unaimed: dict[str, int] = {}
     isolated_errors: dict[str, dict[str, int]] = {}
     switches: dict[str, str] = {}
-    causes: dict[str, Cause] = {}
-    left_out_causes: dict[str, Cause] = {}
-    narrowed_by: str = ""
     awaited: dict[str, tuple[str, str]] = {}
     sweep_workloads: tuple[str, ...] = ()
     silent_nodes: dict[str, str] = {}
@@ -152,35 +145,6 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     caveats: tuple[str, ...] = ()
     follower_wait_s: float = 0.0
     machine_load: float = 0.0
-
-    def __post_init__(self) -> None:
-        fields = (
-            self._released_form() if self.obstacles or self.skipped or self.narrowing else self._migrated()
-        )
-        for name, value in fields.items():
-            msgspec.structs.force_setattr(self, name, value)
-
-    def _released_form(self) -> dict[str, object]:
-        return {
-            "gaps": {key: str(obstacle) for key, obstacle in self.obstacles.items()},
-            "causes": {key: obstacle.cause for key, obstacle in self.obstacles.items()},
-            "left_out": {kind: str(obstacle) for kind, obstacle in self.skipped.items()},
-            "left_out_causes": {str(obstacle): obstacle.cause for obstacle in self.skipped.values()},
-            "narrowed_by": self.narrowing.reason if self.narrowing else "",
-        }
-
-    def _migrated(self) -> dict[str, object]:
-        causes = self.left_out_causes | {"too few seeds ran": Cause.SEEDS}
-        return {
-            "obstacles": {
-                key: Obstacle(self.causes.get(key, Cause.SETTING), remedy=text)
-                for key, text in self.gaps.items()
-            },
-            "skipped": {
-                kind: Obstacle(causes.get(text, Cause.ADAPTER), text) for kind, text in self.left_out.items()
-            },
-            "narrowing": setting(self.narrowed_by, "change that") if self.narrowed_by else None,
-        }
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]

@@ -211,7 +211,7 @@ def check_model(
             brief=brief(verdict),
         )
     verdict, by_name = _proved_failures(found, verdict, ops, model, confirm)
-    # Up to release 0.6.0, a final read before the time limit gave "stale read", which saved failures must still match.
+    # If the end of the load is a guess, a read before the time limit may not be final. So both names apply.
     if (lost := by_name.get(LOST_WRITE)) and time_limit_ns is not None:
         invocation = ops[_invocation(ops, lost.index)]
         if invocation.f in READS and invocation.time_ns <= time_limit_ns:

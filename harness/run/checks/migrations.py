@@ -1,26 +1,30 @@
-"""Derives what the results of earlier releases lack: the signature, the failures, and the kills of nodes."""
+"""Derives what the results of earlier releases lack: the signature and the failures."""
 
 from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
 from splitbrain.checkers import model_by_name, read_history
+from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.history import Op
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.linearizable import check_model
 from splitbrain.harness.run.checks.signature import normalize, signature
+from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.store import files
 from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.store.migrations import anomaly_in, violation_in
-from splitbrain.harness.store.results import Results, StoredFault, read_results
+from splitbrain.harness.store.results import Results, read_results
 
 
 def signature_of(run_dir: Path) -> str:
@@ -87,12 +91,11 @@ def failures_in(results: Results, ops: Sequence[Op]) -> list[Failure]:
     return failures
 
 
-def deaths_of(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[tuple[str, int]]:
-    """Return each killed node with the time in microseconds; up to 0.3.0, kills were not among the node events."""
-    names = set(nodes)
-    return [
-        (node, int(fault.start_s * 1e6))
-        for fault in faults
-        if fault.description.startswith("kill ") and fault.start_s is not None
-        for node in names.intersection(fault.description.split())
-    ]
+def check_again(run_dir: Path, plan: Plan, results: Results) -> tuple[list[Check], Failure | None]:
+    """Return the invalid checks of a stored history, and their first failure, or else one inside the nodes."""
+    ops = read_history(stored(run_dir / files.HISTORY)).lines
+    checks = [check for check in check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
+    failure = next(filter(None, (check.failure for check in checks)), None)
+    if failure is None and results.wrong_s:
+        failure = next(iter(failures_in(results, ops)), None)
+    return checks, failure

@@ -313,7 +313,7 @@ def _is_part_of(stall: Stall, outage: Outage) -> bool:
 def pass_lines(figures: Exercise) -> Iterator[Line]:
     """Yield the lines for the summary of a pass: the longest outage, and notes on near misses."""
     outage, stall = figures.longest_outage, figures.longest_stall
-    is_known = figures.searched_s >= figures.load_s  # or else the search crashed, or an earlier release ran
+    is_known = figures.searched_s >= figures.load_s  # or else some run has no finished search
     if outage is None:
         text, details = f"none of {OUTAGE_S_MIN:g} s or more" if is_known else "not known", ""
     else:

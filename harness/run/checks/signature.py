@@ -62,7 +62,7 @@ class Signature(NamedTuple):
         return is_same_failure((failure.check, failure.anomaly), (self.check, self.anomaly))
 
     def covers(self, found: Signature) -> bool:
-        """Whether an entry of `[accept]` with this signature, maybe of an earlier release, excuses a bug's."""
+        """Whether an entry of `[accept]` with this signature excuses a bug's."""
         return (self.check, self.system) == (found.check, found.system) and names_anomaly(
             self.anomaly, found.anomaly
         )

@@ -56,7 +56,7 @@ def entry_of(settings: Settings, saved: Saved) -> str | None:
     if entry := settings.entry_for(failure.signature):
         return entry
     if failure.former_signature and (entry := settings.entry_for(failure.former_signature)):
-        return entry  # a release has renamed the failure
+        return entry  # the entry is from before the failure was renamed
     reason = settings.accepted.get(saved.name)
     if reason is None:
         return None

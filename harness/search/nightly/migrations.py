@@ -1,4 +1,6 @@
-"""Recognizes a saved failure whose signature a later release has changed, by a run of its own plan.
+"""Recognizes the saved failures of earlier releases: by the digest of their code, and by their signature.
+
+A signature that a later release has changed is recognized by a run of the failure's own plan:
 
     saved by an earlier release    harness: crash: starting / out of memory (db)
     the same plan, run today       harness: crash: out of memory (db)
@@ -12,10 +14,28 @@ from __future__ import annotations
 
 import re
 
+from msgspec.structs import replace
+
 import splitbrain
 from splitbrain.harness.run.checks.signature import Signature
+from splitbrain.harness.search.migrations import releases
+from splitbrain.harness.search.nightly.tested_code import SuiteCode
 from splitbrain.harness.search.reproduce.corpus import FailureRecord
 from splitbrain.harness.search.subjects.base import CRASH_SIGNATURE, Result
+
+
+def with_todays_digests(failure: FailureRecord, code: SuiteCode) -> FailureRecord:
+    """Return the record with today's digest in place of one that an earlier release stored for the same code."""
+    earlier = set()
+    for release in releases():
+        # These releases identified their Raft store by all of splitbrain's source.
+        raft_sha256 = release.source_sha256 if release.raft_sha256 == code.raft_sha256 else code.raft_sha256
+        earlier.add(code.digest_with(raft_sha256, release.digest(code.plan_code) if code.plan_code else None))
+    if failure.code in earlier:
+        failure = replace(failure, code=code.digest)
+    if failure.failing_code in earlier:
+        failure = replace(failure, failing_code=code.digest)
+    return failure
 
 
 def is_renamed(failure: FailureRecord, bug: Result) -> bool:

@@ -48,6 +48,7 @@ from splitbrain.harness.search.nightly.backlog import Backlog
 from splitbrain.harness.search.nightly.context import CheckerError, Display, NightContext, Save, exact_suite
 from splitbrain.harness.search.nightly.examination import Examiner, story_of
 from splitbrain.harness.search.nightly.findings import FAILING, Finding, Night, SuiteCampaign, Uncovered
+from splitbrain.harness.search.nightly.migrations import with_todays_digests
 from splitbrain.harness.search.nightly.recheck import Recheck
 from splitbrain.harness.search.nightly.reports import NIGHTS, sites_file
 from splitbrain.harness.search.nightly.settings import Settings, Suite
@@ -136,7 +137,7 @@ class _NightRunner:
         self._kept_runs: set[str | None] = set()
         self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
         #: By suite: its kinds of trial, and the digest of its code.
-        self._suite_trials: dict[str, tuple[list[Kind], tested_code.Digests]] = {}
+        self._suite_trials: dict[str, tuple[list[Kind], tested_code.SuiteCode]] = {}
 
     def run(self) -> None:
         for campaign in self._night.campaigns:
@@ -275,11 +276,11 @@ class _NightRunner:
             except SplitbrainError as error:
                 finding.uncovered[trials.EXACT] = Uncovered(str(error))
         if suite.name not in self._suite_trials:
-            code = tested_code.digests(self._settings, suite, finding.saved.plan)
+            code = tested_code.read(self._settings, suite, finding.saved.plan)
             self._suite_trials[suite.name] = suite_trials.kinds_of(suite), code
         suite_kinds, code = self._suite_trials[suite.name]
-        finding.saved = finding.saved._replace(failure=code.migrate(finding.saved.failure))
-        self._rechecks.append(recheck := Recheck(finding, suite_kinds, code.current))
+        finding.saved = finding.saved._replace(failure=with_todays_digests(finding.saved.failure, code))
+        self._rechecks.append(recheck := Recheck(finding, suite_kinds, code.digest))
         old, new = concealed(saved.plan.config), concealed(finding.saved.plan.config)
         recheck.has_new_options = (old.bug, old.system_options) != (new.bug, new.system_options)
         self._triage.apply_entries(recheck)

@@ -272,9 +272,8 @@ class Recheck:
                     trial_seconds=self.failure.trial_seconds | {kind.name: round(result.wall_seconds, 2)}
                 )
 
-        # An old record's signature cannot be compared, so any failure of its saved plan is taken for this one.
-        is_plan_of_old_record = not is_trial and self.failure.version < VERSION
-        if not signature and is_plan_of_old_record and result.is_failure:
+        # Without an anomaly to compare, any failure of its saved plan is taken for this one.
+        if not signature and not is_trial and self.failure.names_only_check and result.is_failure:
             signature = result.signature
         if signature:
             self._useless_in_a_row[kind.name] = 0
@@ -390,7 +389,7 @@ class Recheck:
         finding.count += 1
         finding.signature = signature = failure.updated_signature(signature)
         self.update_record(signature=signature, version=VERSION, code=self._code, failing_code=self._code)
-        if self.failure.check != failure.check:  # an old record has got its signature
+        if self.failure.check != failure.check:  # its signature named only a check, and another one
             self._plan_trials()
         finding.saved = self.saved._replace(failure=self.failure.after_sighting(kind.name if kind else None))
 

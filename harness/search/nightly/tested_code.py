@@ -10,67 +10,57 @@ import hashlib
 import itertools
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
+from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import changed_settings
 from splitbrain.harness.definition.config.credentials.settings import concealed
 from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.search.nightly.settings import Settings, Suite
-from splitbrain.harness.search.reproduce.corpus import FailureRecord
 from splitbrain.harness.search.subjects.code_version import DIGEST_DIGITS, PlanCode, file_sha256
 from splitbrain.harness.store import version
-from splitbrain.harness.store.own_files import Release, is_own, releases
 
 # Outside a git checkout, the project is so many Python files, up to so many folders below the settings.
 UNTRACKED_FILES_MAX = 10_000
 UNTRACKED_DEPTH_MAX = 3
 
 
-class Digests(NamedTuple):
-    """The digests of one state of a suite's code.
+class SuiteCode(NamedTuple):
+    """One state of a suite's code.
 
     Attributes:
-        current: the one that this release stores.
-        earlier: those that earlier releases stored for the same code; see `store.own_files`.
+        raft_sha256: identifies the built-in Raft store, the only part of splitbrain that can be the tested code.
+            None for any other system.
+        plan_code: None if it cannot be read; then no trial can run either.
     """
 
-    current: str
-    earlier: frozenset[str] = frozenset()
+    given_settings: Sequence[tuple[str, object]]
+    raft_sha256: str | None
+    plan_code: PlanCode | None
+    project_files: Sequence[bytes]
 
-    def migrate(self, failure: FailureRecord) -> FailureRecord:
-        """Return the record with the current digest in place of an earlier one of the same code."""
-        if failure.code in self.earlier:
-            failure = replace(failure, code=self.current)
-        if failure.failing_code in self.earlier:
-            failure = replace(failure, failing_code=self.current)
-        return failure
+    @property
+    def digest(self) -> str:
+        return self.digest_with(self.raft_sha256, self.plan_code.digest if self.plan_code else None)
 
-
-def digests(settings: Settings, suite: Suite, plan: Plan) -> Digests:
-    """Return the digests of the suite's own settings, the programs and images of its plan, and the project's files."""
-    given_settings = _given_settings(suite)
-    project_files = _project_file_digests(settings)
-    try:
-        plan_code = PlanCode.read(plan)
-    except SplitbrainError:  # then no trial can run either
-        plan_code = None
-
-    def digest(release: Release | None) -> str:
-        parts: list[object] = [*given_settings]
-        if suite.config.system == "raft":
-            parts.append(_raft_store_digest(release))
-        if plan_code is not None:
-            parts.append(plan_code.digest(release))
-        parts += project_files
+    def digest_with(self, raft_sha256: str | None, plan_digest: str | None) -> str:
+        """Return the digest, given those of the Raft store and of the plan's code."""
+        parts = [*self.given_settings, *filter(None, (raft_sha256, plan_digest)), *self.project_files]
         return hashlib.sha256(repr(parts).encode(errors="replace")).hexdigest()[:DIGEST_DIGITS]
 
-    earlier = frozenset(digest(release) for release in releases())
-    return Digests(digest(None), earlier)
+
+def read(settings: Settings, suite: Suite, plan: Plan) -> SuiteCode:
+    """Read the suite's own settings, the programs and images of its plan, and the project's files."""
+    try:
+        plan_code = PlanCode(plan)
+    except SplitbrainError:
+        plan_code = None
+    raft_sha256 = version.source_sha256("raft") if drivers.is_reference(suite.config.system) else None
+    return SuiteCode(_given_settings(suite), raft_sha256, plan_code, _project_file_digests(settings))
 
 
 def tracked_files(folder: Path) -> list[Path]:
@@ -96,20 +86,12 @@ def _given_settings(suite: Suite) -> list[tuple[str, object]]:
     return given
 
 
-def _raft_store_digest(release: Release | None) -> str:
-    """Identify the built-in Raft store. It is the only part of splitbrain that can be the tested code."""
-    raft_sha256 = version.source_sha256("raft")
-    if release is not None and release.raft_sha256 == raft_sha256:
-        return release.source_sha256  # that release identified this store by all of splitbrain's source
-    return raft_sha256
-
-
 def _project_file_digests(settings: Settings) -> list[bytes]:
     """Return a digest of each file of the project."""
     file_digests = []
     for file in sorted(_project_files(settings.folder.resolve())):
         is_output = file.is_relative_to(settings.failures) or file.is_relative_to(settings.artifacts)
-        if is_output or is_own(file):  # the project may hold a copy of splitbrain
+        if is_output or version.is_own(file):  # the project may hold a copy of splitbrain
             continue
         sha256 = file_sha256(file)
         if sha256 is not None:

@@ -61,7 +61,6 @@ from splitbrain.harness.store.files import (
     STORY,
     write_atomically,
 )
-from splitbrain.harness.store.own_files import without_own_files
 
 VERSION = 2  # see `harness.search.migrations`
 NAME_CHARS = 40  # of the signature in a folder's name
@@ -90,7 +89,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         server_version: the system's version at that time, if it reports one.
         evidence: the counts of its trials of all kinds, over all nightly runs.
         next_trial: the number of the first trial that has not been run.
-        version: the format's version. An old record stays at 1 until a failing run supplies its new signature.
+        version: the format's version; see `names_only_check`.
         last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
         real_cluster: describes the result of the move to a real cluster; "" before that.
         events_sha256: the digest of the events of the last failing run of `plan.json`, or of `exact.json`.
@@ -152,7 +151,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     def state_of(self, name: FormName, *, has_plan: bool) -> FormState:
         """Return the state of a form.
 
-        The older fields decide if `forms` lacks it, or if the process was killed between writing a plan and the record.
+        The other fields decide if `forms` lacks it, or if the process was killed between writing a plan and the record.
         """
         stored = self.forms.get(name)
         if name in (FormName.ORIGINAL, FormName.RECURRENCE):
@@ -245,6 +244,11 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         """The name of the check that failed."""
         return short(self.signature.partition(": ")[0])
 
+    @property
+    def names_only_check(self) -> bool:
+        """Whether the signature has no anomaly to compare. The next sighting supplies one."""
+        return self.version < VERSION
+
     def versions(self, server_version: str | None) -> str:
         """Describe what was tested when the failure was found, beside today's server; "" if nothing is known.
 
@@ -260,7 +264,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     def signature_in(self, result: Result) -> str | None:
         """Return the signature under which a run shows this failure, or None. The system may have been renamed."""
         for signature in result.signatures:
-            if self.version < VERSION:  # an old signature identifies only the check
+            if self.names_only_check:
                 is_same = signature.partition(": ")[0] == self.check
             else:
                 is_same = _is_same_signature(self.signature, signature)
@@ -478,7 +482,7 @@ def _read_record_file(file: Path) -> FailureRecord:
         raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
-    failure = replace(failure, programs=without_own_files(failure.programs))
+    failure = replace(failure, programs=migrations.without_own_files(failure.programs))
     return failure if failure.evidence.clean else failure.reopened()  # nothing is fixed without a trial
 
 

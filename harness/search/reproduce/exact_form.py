@@ -13,6 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import Config, availability
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import resolve
@@ -34,7 +35,9 @@ def runs_in_simulator(config: Config) -> bool:
     """Whether the exact runs of a configuration are simulated, and not those of the virtual cluster."""
     kind = config.cluster_kind
     has_other_code = config.has_containers or config.binaries or config.upgrade_to or kind.names_nodes
-    return kind.is_simulated or (config.system == "raft" and not kind.is_traced and not has_other_code)
+    return kind.is_simulated or (
+        drivers.is_reference(config.system) and not kind.is_traced and not has_other_code
+    )
 
 
 def config_of(config: Config) -> Config:

@@ -215,7 +215,7 @@ class Result(msgspec.Struct, frozen=True):
 
     @property
     def bugs(self) -> list[Bug]:
-        """The bugs that the run shows, the deciding one first. A results file has them in five released fields."""
+        """The bugs that the run shows, the deciding one first. A results file has them in five fields."""
         evidence = self.other_evidence | {self.signature: self.evidence}
         texts = (self.signature, *self.other_signatures) if self.is_failure else ()
         return [Bug(text, evidence.get(text, self.evidence), self.circumstances_of(text)) for text in texts]

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from splitbrain.checkers import read_history
 from splitbrain.harness import clusters
@@ -361,8 +361,7 @@ def _with_kinds(result: Result, task: Task) -> Result:
     }
     if task.prepared.variation != "search" or not WORKLOAD_SETTINGS.isdisjoint(task.prepared.explicit):
         changes["sweep_workloads"] = ()  # no seed draws another workload
-    # Unlike `replace` in some versions of msgspec, the constructor derives the released fields.
-    return replace(result, exercise=exercise.Exercise(**asdict(result.exercise) | changes))
+    return replace(result, exercise=replace(result.exercise, **changes))
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:

@@ -10,9 +10,7 @@ import contextlib
 import functools
 import hashlib
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Self
 
 from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
@@ -22,65 +20,43 @@ from splitbrain.harness.definition.config.table import Setting
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import resolve
-from splitbrain.harness.store.own_files import Release, file_of, is_own, releases
+from splitbrain.harness.store.version import file_of, is_own
 
 DIGEST_DIGITS = 16
 
 
-@dataclass(frozen=True)
 class PlanCode:
-    """The digests of the code that a plan runs, as it was when it was read.
+    """The code that a validated plan runs, as it was when it was read.
 
     Attributes:
-        current: the one that this release stores.
-        earlier: the one that each earlier release would have stored, by its version; see `store.own_files`.
+        digest: covers its files and its images.
     """
 
-    current: str
-    earlier: Mapping[str, str]
-
-    @classmethod
-    def read(cls, plan: Plan) -> Self:
-        """Read the files and the images of a validated plan."""
+    def __init__(self, plan: Plan) -> None:
         config = plan.config
         system = None if config.cluster_kind.is_simulated else resolve(config).system
-        in_settings = _files_in_settings(config)
-        programs = [] if system is None else _programs(plan, system)
-        adapter_class = object if system is None else type(system.adapter)
-        containers = _describe_containers(config)
-        sha256_of = functools.cache(file_sha256)
+        self.adapter_class = object if system is None else type(system.adapter)
+        self._in_settings = _files_in_settings(config)
+        self._programs = [] if system is None else _programs(plan, system)
+        self._containers = _describe_containers(config)
+        self._sha256_of = functools.cache(file_sha256)
+        self.digest = self.digest_with(filter(None, map(file_of, self.adapter_class.__mro__)), {})
 
-        def digest(class_files: Iterable[Path | str], own_digests: Mapping[str, str]) -> str:
-            """A file of splitbrain enters by its name in `own_digests`, or not at all. Stored digests fix the order."""
-            files = (*in_settings, *class_files, *programs)
-            entries = (file.name if isinstance(file, Path) and is_own(file) else file for file in files)
-            sha256 = hashlib.sha256()
-            for entry in dict.fromkeys(entries):
-                if isinstance(entry, Path):
-                    sha256.update(sha256_of(entry) or b"")
-                else:
-                    sha256.update(bytes.fromhex(own_digests.get(entry, "")))
-            sha256.update(containers.encode())
-            return sha256.hexdigest()[:DIGEST_DIGITS]
+    def digest_with(self, class_files: Iterable[Path | str], own_digests: Mapping[str, str]) -> str:
+        """Return the digest, given the files of the adapter's classes.
 
-        current = digest(filter(None, map(file_of, adapter_class.__mro__)), {})
-        earlier = {
-            release.version: digest(release.files_of(adapter_class), release.files) for release in releases()
-        }
-        return cls(current, earlier)
-
-    def digest(self, release: Release | None = None) -> str:
-        """Return the digest of the tested code. With an earlier release, return the one that it would have stored."""
-        return self.current if release is None else self.earlier[release.version]
-
-    def matches(self, stored_digest: str) -> bool:
-        """Whether a digest that any release has stored is that of this code."""
-        return stored_digest in (self.current, *self.earlier.values())
-
-
-def code_version(plan: Plan) -> str:
-    """Return a digest of the code that a validated plan tests."""
-    return PlanCode.read(plan).digest()
+        A file of splitbrain enters by its name in `own_digests`, or not at all. Stored digests fix the order.
+        """
+        files = (*self._in_settings, *class_files, *self._programs)
+        entries = (file.name if isinstance(file, Path) and is_own(file) else file for file in files)
+        sha256 = hashlib.sha256()
+        for entry in dict.fromkeys(entries):
+            if isinstance(entry, Path):
+                sha256.update(self._sha256_of(entry) or b"")
+            else:
+                sha256.update(bytes.fromhex(own_digests.get(entry, "")))
+        sha256.update(self._containers.encode())
+        return sha256.hexdigest()[:DIGEST_DIGITS]
 
 
 def file_sha256(path: Path) -> bytes | None:

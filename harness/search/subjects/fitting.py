@@ -39,7 +39,7 @@ from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
 from splitbrain.harness.run.checks.exercise import Exercise
-from splitbrain.harness.search.subjects.code_version import code_version
+from splitbrain.harness.search.subjects.code_version import PlanCode
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.scope import Scope, scope_of
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
@@ -431,4 +431,4 @@ def _cache_key(plan: plans.Plan) -> str:
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
              "restart_s", "keys", "require_failover", "concurrency", "spared")  # fmt: skip
     settings = [getattr(config, name) for name in names]
-    return repr((settings, waives_failover(config), code_version(plan)))
+    return repr((settings, waives_failover(config), PlanCode(plan).digest))

@@ -81,7 +81,7 @@ class Prepared(msgspec.Struct, frozen=True):
     @property
     def draws_faults(self) -> bool:
         """Whether each seed replaces the faults: in a search of the simulated Raft, unless the user named some."""
-        is_reference = self.config.cluster_kind.is_simulated and self.config.system == "raft"
+        is_reference = self.config.cluster_kind.is_simulated and drivers.is_reference(self.config.system)
         return is_reference and self.variation == "search" and "faults" not in self.explicit
 
     def with_settings(self, **settings: Any) -> Prepared:

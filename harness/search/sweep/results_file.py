@@ -163,10 +163,11 @@ def resume(path: Path) -> ResultsFile:
         complete_lines = data[: data.rfind(b"\n") + 1]
         lines = complete_lines.splitlines()
         header = msgspec.json.decode(sweep_header(lines[0] if lines else b""), type=Header)
-        header = msgspec.structs.replace(header, config=paths.located(header.config, path))
-        done = migrations.sweep_results(
-            [msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system
+        config = paths.located(header.config, path)
+        header = msgspec.structs.replace(
+            header, config=config, basic_checks=migrations.basic_checks_in(lines[0])
         )
+        done = [migrations.sweep_result(line, config.system) for line in lines[1:]]
         if len(complete_lines) < len(data):
             os.truncate(path, len(complete_lines))
         return ResultsFile(path, header, (*header.basic_checks, *done))

@@ -77,7 +77,9 @@ class Project:
         patch.setattr(fitting, "_observe_healthy_cluster", lambda *_, **__: None)
         patch.setattr(Evidence, "needed", lambda *_, **__: 2)
         patch.setattr(suite_trials, "kinds_of", lambda _: [])
-        patch.setattr(tested_code, "digests", lambda *_: tested_code.Digests(repr(sorted(self.bugs))))
+        patch.setattr(
+            tested_code, "read", lambda *_: tested_code.SuiteCode((), repr(sorted(self.bugs)), None, ())
+        )
         patch.setattr(night, "checkout_commit", lambda _: None)
         patch.setitem(recheck.MEASURED_TIMES, False, 1)
         for module in (context, examination, night, schedule, time_budget):

@@ -8,11 +8,13 @@ from msgspec.structs import replace
 
 from splitbrain import Config
 from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.search import migrations
 from splitbrain.harness.search.nightly import settings as nightly_settings
 from splitbrain.harness.search.nightly import tested_code
+from splitbrain.harness.search.nightly.migrations import with_todays_digests
 from splitbrain.harness.search.reproduce.corpus import FailureRecord
 from splitbrain.harness.search.subjects.code_version import PlanCode, file_sha256
-from splitbrain.harness.store import own_files, version
+from splitbrain.harness.store import version
 from tests.support.command import user_code_unloaded
 
 ADAPTERS = Path(__file__).parents[2] / "released/1cfa17a6/programs/base_classes.py"
@@ -48,59 +50,62 @@ def edit(file):
 
 def code_of(adapters, name):
     config = Config(cluster="docker", system=f"{adapters}:{name}", nodes=1, faults=(), time_limit_s=1)
-    return PlanCode.read(plans.draw(config, 1))
+    return PlanCode(plans.draw(config, 1))
 
 
-def suite_digests(folder, text=SUITE):
+def suite_code(folder, text=SUITE):
     (folder / "splitbrain.toml").write_text(text)
     settings = nightly_settings.read(folder / "splitbrain.toml")
     (suite,) = settings.suites
-    return tested_code.digests(settings, suite, plans.draw(suite.config.replace(time_limit_s=1), 1))
+    return tested_code.read(settings, suite, plans.draw(suite.config.replace(time_limit_s=1), 1))
 
 
 @pytest.mark.parametrize("name", OF_SWEEPS)
 def test_the_digest_of_an_earlier_sweep_matches_until_the_adapter_is_edited(adapters, name):
     for stored_digest in OF_SWEEPS[name]:
-        assert code_of(adapters, name).matches(stored_digest)
+        assert migrations.is_digest_of(stored_digest, code_of(adapters, name))
     edit(adapters)
     for stored_digest in OF_SWEEPS[name]:
-        assert not code_of(adapters, name).matches(stored_digest)
+        assert not migrations.is_digest_of(stored_digest, code_of(adapters, name))
 
 
 @pytest.mark.parametrize("name", OF_SWEEPS)
 def test_no_move_of_our_classes_changes_what_a_stored_digest_means(adapters, name, monkeypatch):
     def after_move(cls):
         file = file_of(cls)
-        return file and (file.with_name("moved.py") if own_files.is_own(file) else file)
+        return file and (file.with_name("moved.py") if version.is_own(file) else file)
 
-    today, file_of = code_of(adapters, name), own_files.file_of
-    monkeypatch.setattr(own_files, "file_of", after_move)
+    today, file_of = code_of(adapters, name), version.file_of
+    monkeypatch.setattr(migrations, "file_of", after_move)
     monkeypatch.setattr("splitbrain.harness.search.subjects.code_version.file_of", after_move)
-    assert code_of(adapters, name) == today
+    moved = code_of(adapters, name)
+    assert moved.digest == today.digest
+    for stored_digest in OF_SWEEPS[name]:
+        assert migrations.is_digest_of(stored_digest, moved)
 
 
 def test_the_next_upgrade_keeps_todays_digest(adapters, monkeypatch):
     def after_upgrade(path):
-        return b"another content" if own_files.is_own(path) else file_sha256(path)
+        return b"another content" if version.is_own(path) else file_sha256(path)
 
     today = code_of(adapters, "Tuned")
     monkeypatch.setattr("splitbrain.harness.search.subjects.code_version.file_sha256", after_upgrade)
     upgraded = code_of(adapters, "Tuned")
-    assert upgraded.digest() == today.digest()
+    assert upgraded.digest == today.digest
 
 
 @pytest.mark.parametrize("stored_digest", OF_SUITE)
 def test_a_saved_failure_gets_todays_digest_only_if_the_code_is_the_same(adapters, stored_digest):
     failure = FailureRecord(suite="web", signature="a signature", since="2027-01-02", found_by="0.9.0")
     failure = replace(failure, code=stored_digest, failing_code=stored_digest)
-    same = suite_digests(adapters.parent)
-    assert same.migrate(failure).code == same.current
-    assert same.migrate(failure).failing_code == same.current
+    same = suite_code(adapters.parent)
+    assert with_todays_digests(failure, same).code == same.digest
+    assert with_todays_digests(failure, same).failing_code == same.digest
 
-    other_settings = suite_digests(adapters.parent, SUITE.replace("rate_hz = 5", "rate_hz = 6"))
-    assert other_settings.migrate(failure) == failure
+    other_settings = suite_code(adapters.parent, SUITE.replace("rate_hz = 5", "rate_hz = 6"))
+    assert with_todays_digests(failure, other_settings) == failure
     edit(adapters)
-    assert suite_digests(adapters.parent).migrate(failure) == failure
+    assert with_todays_digests(failure, suite_code(adapters.parent)) == failure
 
 
 @pytest.mark.parametrize(("package", "is_tested"), [("raft", True), ("harness", False)])
@@ -110,13 +115,13 @@ def test_of_splitbrain_only_the_raft_store_can_be_tested_code(tmp_path, monkeypa
 
     sources = dict.fromkeys(version.PACKAGES, "before")
     monkeypatch.setattr(version, "source_sha256", digest_of_sources)
-    before = suite_digests(tmp_path, "[suites.built-in]").current
+    before = suite_code(tmp_path, "[suites.built-in]").digest
     sources[package] = "after"
-    has_changed = suite_digests(tmp_path, "[suites.built-in]").current != before
+    has_changed = suite_code(tmp_path, "[suites.built-in]").digest != before
     assert has_changed is is_tested
 
 
 def test_the_stored_programs_of_a_failure_lose_only_the_files_of_splitbrain():
-    base_class = own_files.releases()[-1].files["http.py"]
+    base_class = migrations.releases()[-1].files["http.py"]
     programs = {"server": "cb4d23e4c2a8", "http.py": base_class[:12]}
-    assert own_files.without_own_files(programs) == {"server": "cb4d23e4c2a8"}
+    assert migrations.without_own_files(programs) == {"server": "cb4d23e4c2a8"}

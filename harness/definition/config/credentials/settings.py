@@ -8,16 +8,14 @@ line of a node, which the setting `system` may hold.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.config.credentials.detection import is_secret
 from splitbrain.harness.definition.config.credentials.references import conceal, is_reference, look_up
+from splitbrain.harness.definition.config.model import Config, subject_values, with_subject_values
 from splitbrain.harness.definition.config.own_code import map_command
-
-if TYPE_CHECKING:
-    from splitbrain.harness.definition.config import Config
 
 _TABLES = ("system_options", "workload_options")  # the fields of `Config` that are dicts of options
 
@@ -43,10 +41,9 @@ def with_secrets_of(config: Config, source: Config) -> Config:
     The references in a stored configuration may point to values that only the machine that stored it has.
     """
     tables = {table: getattr(config, table) | _secrets_in(getattr(source, table)) for table in _TABLES}
-    scenario = config.scenario
-    if scenario is not None and source.scenario is not None:
-        scenario = replace(scenario, arg=source.scenario.arg)
-    return replace(config, scenario=scenario, **tables)
+    if source_values := subject_values(source):
+        config = with_subject_values(config, arg=source_values["arg"])
+    return replace(config, **tables)
 
 
 def map_arguments(command: Sequence[str], change: Callable[[str, str], str]) -> list[str]:
@@ -72,8 +69,9 @@ def _map_settings(config: Config, change: Callable[[str, Any], Any]) -> Config:
         table: {name: change(name, value) for name, value in getattr(config, table).items()}
         for table in _TABLES
     }
-    scenario = config.scenario and replace(config.scenario, arg=change("arg", config.scenario.arg))
-    return replace(config, system=_map_system(config.system, change), scenario=scenario, **tables)
+    if values := subject_values(config):
+        config = with_subject_values(config, arg=change("arg", values["arg"]))
+    return replace(config, system=_map_system(config.system, change), **tables)
 
 
 def _map_system(system: str, change: Callable[[str, str], str]) -> str:

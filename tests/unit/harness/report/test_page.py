@@ -17,8 +17,8 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.report import page
 from splitbrain.harness.report.archive.packing import pack
 from splitbrain.harness.report.page import charts, evidence, nodes, operations
-from splitbrain.harness.run.checks.migrations import deaths_of
 from splitbrain.harness.search.subjects.single_run import run
+from splitbrain.harness.store.migrations import kills_in
 from splitbrain.harness.store.results import StoredCheck, StoredFault
 from tests.support import etcd_reports
 from tests.tiers import failing_plan
@@ -219,7 +219,7 @@ def test_reigns_end_with_whatever_ends_them(tmp_path):
     assert nodes.reigns_of(tmp_path / "nothing", 9) == []
     # A process that was killed says nothing; the fault does.
     kill = {"id": "1", "kind": "kill-leader", "description": "kill leader: n3"}
-    deaths = deaths_of([StoredFault(**kill, start_s=6.5), StoredFault(**kill)], ("n1", "n2", "n3"))
+    deaths = kills_in([StoredFault(**kill, start_s=6.5), StoredFault(**kill)], ("n1", "n2", "n3"))
     assert nodes.reigns_of(tmp_path, 9_000_000, deaths)[-1].stop_us == 6_500_000
 
 

@@ -20,6 +20,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.run.checks import availability, gaps, reach
 from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.exercise_figures import exercise_of
+from splitbrain.harness.search import migrations
 from splitbrain.harness.search.subjects import settings
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.cluster import _with_kinds
@@ -118,16 +119,23 @@ def test_rewording_changes_no_cause(prepared, words):
 
 def test_the_released_fields_alone_give_the_same_causes(prepared):
     figures = figures_of(prepared("--fault pause"))
-    fields = msgspec.to_builtins(figures)
-    old = msgspec.convert(
-        {name: fields[name] for name in fields.keys() - {"obstacles", "skipped", "narrowing"}}, Exercise
-    )
+    stored = msgspec.to_builtins(
+        msgspec.structs.replace(figures, obstacles={}, skipped={}, narrowing=None)
+    ) | {
+        "gaps": {key: str(obstacle) for key, obstacle in figures.obstacles.items()},
+        "causes": {key: obstacle.cause for key, obstacle in figures.obstacles.items()},
+        "left_out": {kind: str(obstacle) for kind, obstacle in figures.skipped.items()},
+        "left_out_causes": {str(obstacle): obstacle.cause for obstacle in figures.skipped.values()},
+        "narrowed_by": figures.narrowing.reason,
+    }
+    line = msgspec.json.encode({"seed": 1, "valid": "valid", "exercise": stored})
+    old = migrations.sweep_result(line, "db").exercise
     before, after = (
         {gap.key: gap.obstacle.cause for gap in gaps.gaps_of(one, is_campaign=True) if gap.key}
         for one in (figures, Exercise() + old)
     )
     assert before == after
-    assert (old.gaps, old.left_out) == (figures.gaps, figures.left_out)
+    assert reach.to_json(old)["left_out"] == stored["left_out"]
 
 
 @pytest.mark.parametrize("system", ["raft", "redis", "pysyncobj"])
@@ -198,7 +206,7 @@ def test_a_run_that_saw_the_obstacle_decides_the_cause():
         for cause in (Cause.SEEDS, Cause.ADAPTER)
     )
     for total in (blind + seeing, seeing + blind):
-        assert (total.gaps, total.causes) == (seeing.gaps, seeing.causes)
+        assert total.obstacles == seeing.obstacles
 
 
 def test_an_added_fault_keeps_every_kind_of_run_and_must_take_effect(prepared):
@@ -223,8 +231,8 @@ def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared)
     figures = exercise_of(
         [], system_of(config), replace(config, cluster="external"), record, availability.measure([], [], 1)
     )
-    assert {figures.causes[key] for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
-    assert figures.causes[obstacles.DELETES] is Cause.ADAPTER
+    assert {figures.obstacles[key].cause for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
+    assert figures.obstacles[obstacles.DELETES].cause is Cause.ADAPTER
 
 
 def test_unused_workloads_need_only_a_setting():

@@ -46,7 +46,9 @@ def outputs(case, folder):
 def masked(text, run_dir):
     text = re.sub(rf"""[^\s"]*{run_dir.name}'?""", "RUN", text)
     text = re.sub(r'[^\s"]*(made_up_runs\.py)', r"\1", text)
-    text = re.sub(r'(?m)^(.*"gaps": |  needs ).*\n', "", text)  # the gaps of a run have tests of their own
+    text = re.sub(
+        r'(?m)^(.*"(gaps|obstacles)": |  needs ).*\n', "", text
+    )  # the gaps of a run have tests of their own
     return re.sub(r"history sha256: \w+\n", "", text)
 
 

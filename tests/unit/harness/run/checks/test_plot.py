@@ -4,10 +4,12 @@ import re
 import xml.etree.ElementTree as ET
 from collections import Counter
 
+import msgspec
 import pytest
 
 from splitbrain.harness.report import axes, plot
 from splitbrain.harness.run.checks.effect import NEVER_NS, Span
+from splitbrain.harness.store import migrations
 from splitbrain.harness.store.results import StoredFault
 from splitbrain.nemesis.plan.kinds import FAULTS
 
@@ -17,7 +19,7 @@ SVG = "{http://www.w3.org/2000/svg}"
 
 def event(id_, start_s, stop_s, **more):
     told = {"id": id_, "kind": "partition", "text": "<n1 | n2>", "proof": "proved"}
-    return StoredFault(**told, start_s=start_s, stop_s=stop_s, **more)
+    return StoredFault(**told | more, start_s=start_s, stop_s=stop_s)
 
 
 def span(at_ms, took_ms, outcome):
@@ -35,7 +37,11 @@ def test_every_package_has_a_colour_of_its_own():
 
 def test_points_stand_where_they_belong_and_shades_cover_their_faults():
     spans = [span(0, 1, "ok"), span(5_000, 100, "fail"), span(9_000, 1_000, "ok"), span(2_500, None, "info")]
-    events = [event("partition-leader-1", 2.5, 5.0), event("kill-2", 5.0, None), event("kill-3", None, None)]
+    events = [
+        event("partition-leader-1", 2.5, 5.0, kind="partition-leader"),
+        event("kill-2", 5.0, None, kind="kill"),
+        event("kill-3", None, None),
+    ]
     root = ET.fromstring(plot.draw("title", spans, events))
     points = {
         path.get("class"): re.findall(r"M([\d.]+),([\d.]+)", path.get("d"))
@@ -60,10 +66,17 @@ def test_points_stand_where_they_belong_and_shades_cover_their_faults():
     assert any("<n1 | n2> (proved)" in title.text for title in root.iter(f"{SVG}title"))
 
 
+def test_results_that_name_only_the_type_of_a_fault_get_its_kind(tmp_path):
+    faults = [event("partition-leader-1", 1.0, 2.0), event("odd", 1.0, 2.0)]
+    results = {"checks": {}, "fault_events": msgspec.to_builtins(faults)}
+    migrations.upgrade(results, tmp_path)
+    assert [fault["kind"] for fault in results["fault_events"]] == ["partition-leader", "partition"]
+
+
 def test_faults_of_no_kind_and_those_that_were_set_off():
     events = [
         event("odd", 1.0, 2.0),
-        event("isolate-new-leader-1.2", 3.0, 4.0),
+        event("isolate-new-leader-1.2", 3.0, 4.0, kind="isolate-new-leader"),
         event("x-1", 0.0, 9.0, set_off=2),
     ]
     bands = axes.bands_of(events, 9.0)
