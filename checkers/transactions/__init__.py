@@ -58,17 +58,24 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         recorded: its steps before `checkers.transactions.rows` has rewritten them, if it has.
         blind_deletes: the positions of the deletes that may have found nothing.
+        is_assumed: its outcome is unknown, but the check is to assume that it has committed, with these reads.
     """
 
     call: Call
     ops: tuple[MicroOperation, ...]
     recorded: tuple[MicroOperation, ...] = ()
     blind_deletes: frozenset[int] = frozenset()
+    is_assumed: bool = False
 
     @property
     def committed(self) -> bool:
         """Whether the transaction is known to have committed."""
         return self.call.status == "ok"
+
+    @property
+    def has_results(self) -> bool:
+        """Whether its reads are checked. It has then taken effect."""
+        return self.call.status == "ok" or self.is_assumed
 
 
 class TransactionHistory(History):

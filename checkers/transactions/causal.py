@@ -111,7 +111,7 @@ class _CausalOrder:
             if f != "r"
         }
         self.has_lists = any(f == "append" for transaction in transactions for f, _, _ in transaction.ops)
-        committed = [node for node, transaction in enumerate(transactions) if transaction.committed]
+        committed = [node for node, transaction in enumerate(transactions) if transaction.has_results]
         read_from = [
             (writer, node) for node in committed for _, _, writers in self._reads(node) for writer in writers
         ]
@@ -162,7 +162,7 @@ class _CausalOrder:
         # For each (cause, writer) where the cause must commit first: the reader and the key that require it.
         constraints: dict[tuple[int, int], tuple[int, Any]] = {}
         for node, clock in self._clocks(order):
-            for key, value, writers in self._reads(node) if self.transactions[node].committed else ():
+            for key, value, writers in self._reads(node) if self.transactions[node].has_results else ():
                 for cause in self._last_writers(key, clock):
                     if cause in writers:
                         continue

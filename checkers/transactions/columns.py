@@ -129,7 +129,7 @@ def columns_of(transactions: Sequence[Transaction], write: str, initial: Any = N
     for t, transaction in enumerate(transactions):
         last_version_of_key: dict[int, int] = {}
         for f, key, value in transaction.ops:
-            if f == "r" and not transaction.committed:
+            if f == "r" and not transaction.has_results:
                 continue
             key_number = keys.setdefault(key, len(keys))
             if key_number == len(initial_values):  # a new key
@@ -182,7 +182,7 @@ def _append_operations(
 ) -> None:
     """Append a transaction's micro-operations to the columns."""
     for f, key, value in transaction.ops:
-        if f == "r" and not transaction.committed:
+        if f == "r" and not transaction.has_results:
             continue
         key_number = keys[key]
         if f != "r":

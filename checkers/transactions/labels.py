@@ -10,6 +10,7 @@ Example. The value 5 is written to x three times:
 
 Such a read is a *choice*. With every choice made, values are unique, and the dependency graph decides. Every delete
 writes the same value, null (`checkers.transactions.rows`). A blind delete is a choice too: it writes, or reads null.
+If its transaction's outcome is unknown, the read means that it has committed. The write also covers that it has not.
 
 A choice of a register lacks the labels that violate the model whatever the other choices are:
     1. From read-committed on, those of failed writes, and of writes that their own transaction has overwritten.
@@ -110,6 +111,8 @@ class LabelledHistory:
         self._omitted: set[tuple[int, int]] = set()
         for t, transaction in enumerate(self.transactions):
             if not transaction.committed:  # its reads are unknown
+                for step in sorted(transaction.blind_deletes):
+                    self._reads[t, step] = self._choices_of(t, step, transaction.ops[step][1], None)
                 continue
             repeats = _repeated_reads(transaction) if "internal" in forbidden and not self.has_lists else ()
             for step, (f, key, value) in enumerate(transaction.ops):
@@ -406,11 +409,14 @@ class LabelledHistory:
         for t, _ in filter(None, map(self._write_by_label.get, reads)) if reads else ():
             if t not in steps:
                 steps[t] = [step for step in self._steps(t, {}, seen) if step[0] != "r"]
-        labelled = (
-            Transaction(transactions[t].call, tuple(steps[t]), transactions[t].recorded)
-            for t in sorted(steps)
-        )
-        return TransactionHistory(self._history, list(labelled))
+        labelled = []
+        for t in sorted(steps):
+            original = transactions[t]
+            is_assumed = not original.committed and any(f == "r" for f, _, _ in steps[t])
+            labelled.append(
+                Transaction(original.call, tuple(steps[t]), original.recorded, is_assumed=is_assumed)
+            )
+        return TransactionHistory(self._history, labelled)
 
     def _steps(
         self, t: int, choices: Choices, seen: Collection[tuple[Any, Hashable]]

@@ -375,7 +375,7 @@ class _Rewriter:
                 steps.append((f, key, value))
             elif f == "delete":
                 is_known_to_exist = latest_values.get(key) is not None
-                if original.committed and not is_known_to_exist:
+                if original.call.status != "fail" and not is_known_to_exist:
                     blind_positions[key] = len(steps)
                 deleted.add(key)
                 steps.append(("w", key, None))

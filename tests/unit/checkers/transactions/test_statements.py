@@ -38,7 +38,7 @@ def committed(rows, written):
     return {key: value for key, value in (rows | written).items() if value is not None}
 
 
-def draw(rng, *, repeats=False):
+def draw(rng, *, repeats=False, weights=(2, 4, 4, 2, 1), lost_commits=1):
     """Return the transactions of a store that takes any snapshot and notices no conflict, its log, and its rows."""
     keys = rng.choice([list("abcd"), [-1, 0, 9, 10]])
     states, values = (
@@ -51,7 +51,7 @@ def draw(rng, *, repeats=False):
     for number in range(rng.randint(3, 5)):
         rows, written, steps = dict(states[-1] if rng.random() < 0.3 else rng.choice(states)), {}, []
         for f in rng.choices(
-            ["read", "scan", "write", "delete", "delete_range"], [2, 4, 4, 2, 1], k=rng.randint(2, 4)
+            ["read", "scan", "write", "delete", "delete_range"], weights, k=rng.randint(2, 4)
         ):
             bounds = dict(zip(("gte", "lt"), sorted(rng.sample(keys, 2)), strict=True))
             step = {"f": f} | (bounds if f in ("scan", "delete_range") else {"key": rng.choice(keys[:3])})
@@ -59,7 +59,7 @@ def draw(rng, *, repeats=False):
             rows = committed(rng.choice(states), written) if rng.random() < 0.1 else rows
             result = perform(step, rows, written)
             steps.append(step | ({"result": result} if f in ("read", "scan") else {}))
-        outcome = rng.choice(["ok"] * 5 + ["fail", "info"]) if number else "ok"
+        outcome = rng.choice(["ok"] * 5 + ["fail"] + ["info"] * lost_commits) if number else "ok"
         if rng.random() < {"ok": 1, "info": 0.5, "fail": 0.2}[outcome]:
             states.append(committed(states[-1], written))
         start = 1000 + 300 * number - 100 * rng.randrange(4) + 3 * number
@@ -118,12 +118,19 @@ def has_dirty_read(transactions, rows):
     return False
 
 
-@pytest.mark.parametrize("repeats", [False, pytest.param(True, marks=pytest.mark.integration)])
+@pytest.mark.parametrize(
+    "shape",
+    [
+        {},
+        pytest.param({"repeats": True}, marks=pytest.mark.integration),
+        pytest.param({"weights": (3, 1, 5, 5, 1), "lost_commits": 4}, marks=pytest.mark.integration),
+    ],
+)
 @pytest.mark.parametrize("seeds", [range(60), pytest.param(range(60, 500), marks=pytest.mark.long)])
-def test_random_logs(seeds, repeats):
+def test_random_logs(seeds, shape):
     counts = Counter()
     for seed in seeds:
-        transactions, log, rows = draw(random.Random(seed), repeats=repeats)
+        transactions, log, rows = draw(random.Random(seed), **shape)
         for level, layout in zip(LEVELS, random.Random(seed).sample(LAYOUTS, 3), strict=True):
             verdict = verdict_of(log, layout, level, initial={str(key): rows[key] for key in rows} or None)
             expected = "valid" if is_valid(transactions, [(rows, set())], level) else "invalid"
@@ -133,6 +140,36 @@ def test_random_logs(seeds, repeats):
             assert found == expected, (seed, level, layout, verdict.lines())
             counts[verdict.valid] += 1
     assert min(counts["valid"], counts["invalid"]) > len(seeds) / 10
+
+
+@pytest.mark.parametrize(
+    ("initial", "level", "expected"),
+    [
+        (None, "snapshot-isolation", "valid"),
+        (None, "serializable", "invalid"),
+        ({"a": 9}, "snapshot-isolation", "invalid"),
+    ],
+)
+def test_a_delete_whose_commit_was_lost_may_have_found_nothing(initial, level, expected):
+    """The first transaction has committed, as the last shows. It overlaps the second, whose write of a survives."""
+    first = [
+        {"f": "delete", "key": "a"},
+        {"f": "write", "key": "b", "value": 1},
+        {"f": "commit", "end": None},
+    ]
+    second = [
+        {"f": "read", "key": "b", "result": None},
+        {"f": "write", "key": "a", "value": 2},
+        {"f": "commit"},
+    ]
+    last = [{"f": "read", "key": "a", "result": 2}, {"f": "read", "key": "b", "result": 1}, {"f": "commit"}]
+    log = [
+        {"process": process, "start": 1000 + 100 * process + 10 * at, "end": 1002 + 100 * process + 10 * at}
+        | step
+        for process, steps in enumerate((first, second, last))
+        for at, step in enumerate([{"f": "begin"}, *steps])
+    ]
+    assert verdict_of(log, "records", level, initial=initial).valid == expected
 
 
 def narrow_every_scan(monkeypatch):
