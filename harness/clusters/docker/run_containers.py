@@ -21,11 +21,10 @@ import tarfile
 import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from docker.errors import NotFound
+from docker.errors import APIError, NotFound
 from docker.models.containers import Container
 from docker.models.networks import Network
 from docker.models.volumes import Volume
@@ -160,7 +159,7 @@ class RunContainers:
                     ipam=IPAMConfig(pool_configs=[pool]),
                     labels=self._labels,
                 )
-            except ENGINE_ERRORS as error:  # usually another network has taken the subnet
+            except APIError as error:  # usually another network has taken the subnet
                 last_error = error_summary(error)
                 continue
             self._subnet = subnet
@@ -354,10 +353,8 @@ class RunContainers:
         try:
             containers = self._client.containers.list(all=True, filters={"label": label}, ignore_removed=True)
             # Each outcome is an error text, or "" on success. Helpers go first: they use their nodes' volumes.
-            with ThreadPoolExecutor(8) as threads:
-                outcomes = [
-                    text for group in split_helpers(containers) for text in threads.map(_try_removing, group)
-                ]
+            # One at a time, since Docker before 20.10.27 can deadlock if two containers leave a network together.
+            outcomes = [_try_removing(one) for group in split_helpers(containers) for one in group]
             outcomes += map(_try_removing, networks_and_volumes(self._client, label))
         except ENGINE_ERRORS as error:
             outcomes = (
@@ -373,10 +370,10 @@ class RunContainers:
 
 
 def _try_removing(resource: Container | Network | Volume) -> str:
-    """Return "" if the resource is gone; otherwise its name and the error."""
+    """Return "" if the resource is gone; otherwise its name and the engine's error. Raise if it does not answer."""
     try:
         remove(resource)
-    except ENGINE_ERRORS as error:
+    except APIError as error:
         return "" if is_removed_elsewhere(error) else f"{resource.name} ({error_summary(error)})"
     return ""
 

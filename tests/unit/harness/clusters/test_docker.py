@@ -10,10 +10,12 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 import types
 from ipaddress import IPv4Network
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 import pytest
@@ -21,7 +23,7 @@ from docker.errors import APIError, ImageNotFound
 from docker.models.containers import Container
 
 from splitbrain.harness.addons.compose import provider as compose
-from splitbrain.harness.clusters.docker import addresses, images, leftovers
+from splitbrain.harness.clusters.docker import addresses, images, leftovers, run_containers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
@@ -255,6 +257,22 @@ def test_addresses_are_dialled_only_where_the_network_of_the_run_is_seen(monkeyp
         assert asyncio.run(cluster.machines._can_dial_directly()) is False
         cluster.machines._containers.bridge, cluster.machines._containers._subnet = "lo", "10.92.0"
         assert asyncio.run(cluster.machines._can_dial_directly()) is True
+
+
+def test_an_engine_that_hangs_is_asked_only_once():
+    client = mock.Mock(**{"networks.create.side_effect": TimeoutError})
+    with pytest.raises(TimeoutError):
+        RunContainers(client).make_network(["n1"])
+    assert client.networks.create.call_count == 1
+
+
+def test_containers_leave_their_network_one_at_a_time(monkeypatch):
+    """Docker before 20.10.27 can deadlock otherwise."""
+    containers, threads = [mock.Mock(labels={}) for _ in range(5)], []
+    monkeypatch.setattr(run_containers, "remove", lambda _one: threads.append(threading.current_thread()))
+    monkeypatch.setattr(run_containers, "networks_and_volumes", lambda *_: [])
+    RunContainers(mock.Mock(**{"containers.list.return_value": containers})).remove()
+    assert threads == [threading.current_thread()] * 5
 
 
 def test_a_subnet_that_somebody_took_at_the_same_moment_is_refused(monkeypatch):
