@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="the file with the suites (default: that of FOLDER, or as for `nightly`)",
     )
-    add("--budget", metavar="TIME", default="2h", help="start no rerun after this time (default 2h)")
+    add("--budget", metavar="TIME", default="2h", help="how long the command may take (default 2h)")
     add("--jobs", type=int, metavar="N", help=pool.JOBS_HELP)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 

@@ -12,7 +12,7 @@ import argparse
 import json
 import shutil
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -49,12 +49,15 @@ from splitbrain.harness.report.summary import evidence
 from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.checks.signature import describe
 from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.run.progress import positions_to
 from splitbrain.harness.search.reproduce import corpus
 from splitbrain.harness.search.reproduce.original import Original
 from splitbrain.harness.search.reproduce.replay import Replay, forms_of
 from splitbrain.harness.search.subjects import subject_of
 from splitbrain.harness.search.subjects.base import Subject
 from splitbrain.harness.search.subjects.cluster import ClusterSubject, summarize
+from splitbrain.harness.search.sweep import pool
+from splitbrain.harness.search.sweep.sharing import Sharing
 from splitbrain.harness.store import files, moments, version
 
 TRIES_MAX = 100_000
@@ -106,6 +109,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "directory given in its plan.json)",
     )  # fmt: skip
     flags.add_flags(parser, [SETTINGS["system_options"], SETTINGS["image"]], {})
+    add("--jobs", type=int, metavar="N", help=pool.REAL_JOBS_HELP)
     add_node_flag(parser)
     add_leave_running_flag(parser)
     add_verbose_flag(parser)
@@ -281,6 +285,7 @@ def _check_arguments(source: Path, args: argparse.Namespace) -> None:
         )
     if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
         raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
+    pool.job_count(args.jobs)
     if args.debug is not None and args.until is None:
         raise ConfigError(
             f"--debug {args.debug} needs the time at which to stop; add --until 4.5s, or --until fault:ID"
@@ -316,7 +321,18 @@ def _run(
             on_first(execution)
         return execution
 
-    for result in replay.run(execute):
+    def side_by_side(plans: Iterable[Plan]) -> Iterator[tuple[int, Execution]]:
+        def show(position: str) -> None:
+            progress.show(f"try {replay.tries + 1} of {replay.tries_max}: {position}")
+
+        assert reruns is not None
+        with positions_to(show):
+            yield from reruns(plans, directory)
+
+    reruns = None
+    if replay.tries_max > 1 and not args.leave_running:
+        reruns = Sharing(args.jobs, progress.announce).reruns(replay.plan.config, subject.execute)
+    for result in replay.run(execute, side_by_side if reruns else None):
         is_only_try = replay.tries_max <= 1 or (replay.tries == 1 and replay.reproduced)
         if args.verbose and not is_only_try:
             finding = describe(result.signature) if result.is_failure else result.reason

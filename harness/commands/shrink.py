@@ -11,7 +11,9 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import math
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -43,7 +45,11 @@ from splitbrain.harness.search.subjects.base import (
     Reduction,
     StoredRun,
 )
+from splitbrain.harness.search.sweep import pool
+from splitbrain.harness.search.sweep.sharing import Sharing
 from splitbrain.harness.store import files, links, store
+
+SEARCH_SHARE = 0.8  # of the budget for a saved failure, whose rate is measured in the rest
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -58,13 +64,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--budget", dest="budget_s", type=durations.in_seconds, metavar="TIME",
-        help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
+        help=f"how long the command may take (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
         f"Maelstrom nodes, {SHRINK_REAL_S:g}s for unmodified servers)",
     )  # fmt: skip
     add(
         "--tries", type=int, default=3, metavar="N",
         help="how often to try each smaller run on real time, where timing varies (default 3)",
     )  # fmt: skip
+    add("--jobs", type=int, metavar="N", help=pool.REAL_JOBS_HELP)
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
     add_node_flag(parser)
     add("--verbose", action="store_true", help="print each attempt, and the whole timeline of the shrunk run")
@@ -77,6 +84,8 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(f"budget is {args.budget_s:g}; give a number of seconds above 0")
     if args.tries < 1:
         raise ConfigError(f"tries is {args.tries}; give a number of at least 1")
+    pool.job_count(args.jobs)
+    started_s = time.monotonic()
     addresses.permit(args.hosts or ())
     plan = _read_plan(args.run_dir)
     run_dir = args.run_dir.resolve()  # `store/latest` changes during the search
@@ -87,7 +96,13 @@ def main(args: argparse.Namespace) -> int:
     console = Console(stderr=args.json)
     display = _Display(console, is_verbose=args.verbose)
     console.show_subject(f"{subject_of_plan(plan)}, shrinking {args.run_dir}")
-    stored = StoredRun(run_dir, directory, args.tries, display.step)
+    budget_s = args.budget_s or (math.inf if plan.config.cluster_kind.is_simulated else SHRINK_REAL_S)
+    if plan.config.repeatability == "statistical" and plan.config.time_limit_s > budget_s:
+        display.announce(
+            f"note: one run may take {plan.config.time_limit_s:g} s, which is more than the budget"
+        )
+    search_end_s = started_s + budget_s * (SEARCH_SHARE if is_saved_failure else 1.0)
+    sharing = Sharing(args.jobs, display.announce)
     saved = None
     if is_saved_failure:
         with contextlib.suppress(ConfigError):  # without its record, the first failure of `plan.json` is kept
@@ -98,26 +113,21 @@ def main(args: argparse.Namespace) -> int:
     )
     for start in forms:
         plan = start.plan or plan
+        stored = StoredRun(run_dir, directory, args.tries, display.step, sharing.reruns(plan.config))
+        left_s = max(search_end_s - time.monotonic(), 0.001) if budget_s < math.inf else None
         with display.showing(f"running the original: {_run_of(plan)}"):
-            reduction = subject_of(plan.config).shrink(plan, args.budget_s, stored, signature)
+            reduction = subject_of(plan.config).shrink(plan, left_s, stored, signature)
         if reduction is not None:
             break
-    if reduction is None:
+    if reduction is None and (plan.config.repeatability != "statistical" or time.monotonic() < search_end_s):
         raise ConfigError(
             f"run {args.run_dir}: the run does not fail when it is repeated, so there is nothing to "
             "shrink; give a run that is invalid or in which a node crashed. If this run did fail, "
             "`splitbrain replay` shows where the repetition diverges"
         )
-    if not reduction.search.cases:  # no candidate reproduced the failure
-        runs = counted(reduction.search.attempts, "run")
-        if reduction.is_interrupted:
-            outcome = f"the search was interrupted after {runs}, none of which failed. Let it finish"
-        elif reduction.search.seconds >= (args.budget_s or SHRINK_REAL_S):
-            outcome = f"the budget ended after {runs}, before the failure was shown again. Raise --budget"
-        else:
-            outcome = f"the failure did not recur in {runs}: timing varies on real nodes. Raise --tries and --budget"
+    if reduction is None or not reduction.search.cases:  # no candidate reproduced the failure
         console.show_rows(Row("original", str(run_dir / files.REPORT)))
-        console.print_verdict("unknown", outcome)
+        console.print_verdict("unknown", _why_not_shown(reduction))
         return EXIT_CODES["unknown"]
     with contextlib.ExitStack() as stack:
         if (execution := reduction.execution) is not None:
@@ -134,7 +144,7 @@ def main(args: argparse.Namespace) -> int:
         rows: list[Line] = [Row("shrunk", _search_in_words(plan, reduction, execution, args.tries))]
         is_saved = False
         if saved is not None:
-            is_saved, reason = _improve(saved, start, reduction, execution, display)
+            is_saved, reason = _improve(saved, start, reduction, execution, display, started_s + budget_s)
             change = "now has the shrunk plan; commit it" if is_saved else "keeps its plan"
             rows.append(Row("saved", f"{saved.directory} {change} ({reason})"))
         steps = [
@@ -145,6 +155,18 @@ def main(args: argparse.Namespace) -> int:
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution) | {"saved": is_saved}) + "\n")
         return EXIT_CODES[execution.results.verdict]
+
+
+def _why_not_shown(reduction: Reduction | None) -> str:
+    """Explain a search without a failing run. Without a `reduction`, the time ended before it began."""
+    if reduction is None:
+        return "the budget ended before the failure was shown again. Raise --budget"
+    runs = counted(reduction.search.attempts, "run")
+    if reduction.is_interrupted:
+        return f"the search was interrupted after {runs}, none of which failed. Let it finish"
+    if reduction.search.is_out_of_budget:
+        return f"the budget ended after {runs}, before the failure was shown again. Raise --budget"
+    return f"the failure did not recur in {runs}: timing varies on real nodes. Raise --tries and --budget"
 
 
 def _forms_of(saved: Saved, display: _Display) -> list[Form]:
@@ -160,14 +182,14 @@ def _forms_of(saved: Saved, display: _Display) -> list[Form]:
 
 
 def _improve(
-    saved: Saved, start: Form, reduction: Reduction, execution: Execution, display: _Display
+    saved: Saved, start: Form, reduction: Reduction, execution: Execution, display: _Display, until_s: float
 ) -> improvement.Improvement:
     """Offer the result to a saved failure."""
     try:
         is_accepted = relocation.may_be_accepted(saved.directory)
         with display.showing("measuring how often it fails"):
             return improvement.improve(
-                saved, start, reduction, execution, display.update, is_accepted=is_accepted
+                saved, start, reduction, execution, display.update, is_accepted=is_accepted, until_s=until_s
             )
     except (ConfigError, SetupError) as error:  # the folder may be read-only, and the store has the result
         return improvement.Improvement(False, str(error))

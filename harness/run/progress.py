@@ -56,8 +56,13 @@ def positions_to(show: Callable[[str], None]) -> Iterator[None]:
 
 def report_position(now_s: float, limit_s: float) -> None:
     """Give a run's own time to the receiver of `positions_to`, if there is one."""
+    show_position(f"at {now_s:.0f} of {limit_s:.0f} s" if now_s <= limit_s else "checking the recovery")
+
+
+def show_position(position: str) -> None:
+    """Give a position to the receiver of `positions_to`, if there is one."""
     if (show := _show_position.get()) is not None:
-        show(f"at {now_s:.0f} of {limit_s:.0f} s" if now_s <= limit_s else "checking the recovery")
+        show(position)
 
 
 @contextlib.contextmanager

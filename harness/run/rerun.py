@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,6 +14,8 @@ from splitbrain.harness.run.progress import Progress, QuietProgress
 from splitbrain.harness.store import store
 
 Execute = Callable[[Plan, Path, Progress], Execution]
+#: Runs plans in a store, several at a time, and yields each stored run with the position of its plan.
+Reruns = Callable[[Iterable[Plan], Path], Iterator[tuple[int, Execution]]]
 
 
 @dataclass(slots=True)
@@ -45,3 +47,9 @@ def rerun(plan: Plan, directory: Path | None = None, run: Execute | None = None)
         finally:
             if attempt is None or not attempt.is_kept:
                 store.discard(run_dir)
+
+
+def stored_rerun(plan: Plan, directory: Path, run: Execute | None = None) -> Execution:
+    """Like `rerun`, but the run stays in the store unless it was interrupted."""
+    with rerun(plan, directory, run) as attempt:
+        return attempt.keep()

@@ -78,7 +78,7 @@ class NightContext:
         self.started_s = time.monotonic()
         self.budget = TimeBudget(self.time_at(1.0))
         self.jobs, self._save = pool.job_count(jobs), save
-        self._sharing = Sharing(jobs, self._note)
+        self.sharing = Sharing(jobs, self._note)
         self._saved_s = self._shown_s = 0.0
 
     def _note(self, line: str) -> None:
@@ -168,7 +168,7 @@ class NightContext:
         is_quick = is_parallel and all(
             exact_form.runs_in_simulator(suite.config) for suite in self.suites.values()
         )
-        workers = pool.local_workers(self.jobs, queued=int(is_quick)) if is_parallel else self._sharing
+        workers = pool.local_workers(self.jobs, queued=int(is_quick)) if is_parallel else self.sharing
         with (
             contextlib.suppress(_OutOfTimeError),
             scratch.temporary("positions") as directory,
@@ -241,7 +241,7 @@ class NightContext:
             for kind in finding.kinds:
                 key = finding.suite if kind.group == "suite" else finding.name, kind.name
                 seconds = finding.seconds_left(kind) / (
-                    self.jobs if kind.is_parallel else self._sharing.width(kind.config)
+                    self.jobs if kind.is_parallel else self.sharing.width(kind.config)
                 )
                 left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
         count = sum(count for count, _ in left.values())

@@ -261,7 +261,8 @@ class Examiner:
             if run_dir and ran and cut.recorded_in(Path(run_dir)):
                 plan = self._context.suites[recheck.finding.suite].applied_to(ran)
             return plan, StoredRun(Path(run_dir), directory, 1, lambda _step: None) if run_dir else None
-        stored = StoredRun(recheck.saved.directory, directory, REAL_SHRINK_TRIES, lambda _step: None)
+        reruns = self._context.sharing.reruns(plan.config)
+        stored = StoredRun(recheck.saved.directory, directory, REAL_SHRINK_TRIES, lambda _step: None, reruns)
         if run_dir and ran and not trials.is_parallel(ran.config):  # else it is a run of the exact form
             return self._context.suites[recheck.finding.suite].applied_to(ran), stored._replace(
                 run_dir=Path(run_dir)

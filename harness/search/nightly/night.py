@@ -47,7 +47,14 @@ from splitbrain.harness.search.nightly.acceptance import difference
 from splitbrain.harness.search.nightly.backlog import Backlog
 from splitbrain.harness.search.nightly.context import CheckerError, Display, NightContext, Save, exact_suite
 from splitbrain.harness.search.nightly.examination import Examiner, story_of
-from splitbrain.harness.search.nightly.findings import FAILING, Finding, Night, SuiteCampaign, Uncovered
+from splitbrain.harness.search.nightly.findings import (
+    FAILING,
+    Finding,
+    Night,
+    SuiteCampaign,
+    Uncovered,
+    rough_duration,
+)
 from splitbrain.harness.search.nightly.migrations import with_todays_digests
 from splitbrain.harness.search.nightly.recheck import Recheck
 from splitbrain.harness.search.nightly.reports import NIGHTS, sites_file
@@ -60,7 +67,7 @@ from splitbrain.harness.search.subjects import subject_of
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.cluster import measurement_as_task
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
-from splitbrain.harness.search.sweep.time_budget import QUICK_S
+from splitbrain.harness.search.sweep.time_budget import OVERHEAD_S, QUICK_S
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.version import checkout_commit
 
@@ -134,6 +141,7 @@ class _NightRunner:
         for campaign in self._night.campaigns:
             campaign.earlier_stalls_s = self._backlog.longest_stalls_s(campaign.suite.name)
         self._known_left_s = max(QUICK_S, KNOWN_SHARE * self._settings.budget_s)
+        self._has_begun_trials = False
         self._kept_runs: set[str | None] = set()
         self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
         #: By suite: its kinds of trial, and the digest of its code.
@@ -148,7 +156,9 @@ class _NightRunner:
             self._find_new_checks(campaign)
         saved = self._load_corpus()
         known = [one for one in saved if one.finding.accepted is not None or one.failure.state == "fixed"]
-        self._recheck_saved([one for one in saved if one not in known], self._context.time_at(RECHECKS_END))
+        open_failures = [one for one in saved if one not in known]
+        self._announce_least_time(open_failures)
+        self._recheck_saved(open_failures, self._context.time_at(RECHECKS_END))
         self._recheck_known(known)
         for campaign, measurement in crashes:  # only now, since it may show a saved failure
             self._add_run(campaign, *measurement_as_task(measurement, campaign.suite.name))
@@ -183,6 +193,20 @@ class _NightRunner:
             self._log(self._context.estimate())
         self._recheck_saved(rechecks, self._context.time_at(1.0))
         self._conclude()
+
+    def _announce_least_time(self, open_failures: Sequence[Recheck]) -> None:
+        """Say so if the runs on real time that the budget cannot shorten take longer than it."""
+        tasks = [trials.task_of(plan) for one in open_failures for _, plan in one.plans_to_run()[:1]]
+        for campaign in self._night.campaigns:
+            with contextlib.suppress(SplitbrainError):  # its runs will report that
+                tasks += schedule.least_tasks(campaign, self._night.seed, self._backlog)
+        real = (task for task in tasks if not trials.is_parallel(task.config))
+        seconds = sum(map(self._context.budget.seconds_of, real))
+        if seconds > self._context.budget.left_s:
+            self._log(
+                f"this may take {rough_duration(seconds)}, more than the budget: a verdict needs a rerun of each open "
+                "failure, and a basic check and a seed of each suite"
+            )
 
     def _examine(self) -> None:
         """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
@@ -389,12 +413,15 @@ class _NightRunner:
             ]
             for other in others:
                 other.expect(kind)
+            self._has_begun_trials = True
             yield ((recheck, *others), kind), recheck.next_trial(kind)
 
     def _has_time_for(self, kind: Kind) -> bool:
-        """Whether a trial fits the budget. `confirm` must make progress with any budget."""
+        """Whether a trial fits the budget. `confirm` must make progress with any budget, so its first one does."""
         task = Task(Prepared(kind.config), 0, plan=kind.plan)
-        return bool(self._context.confirmation) or self._context.budget.fits(task)
+        return bool(self._context.confirmation and not self._has_begun_trials) or self._context.budget.fits(
+            task
+        )
 
     def _recheck(self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool) -> None:
         """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
@@ -508,7 +535,11 @@ class _NightRunner:
             self._examine()
 
     def _run_fresh_seeds(self, until_s: float) -> None:
-        """Run fresh seeds, with a pause to examine each new failure."""
+        """Run fresh seeds, with a pause to examine each new failure.
+
+        On real time the rest of the budget would hardly shrink a late failure. So unless one waits for that time, those
+        seeds go on until the last can just end.
+        """
 
         def until_failure(jobs: Iterator[schedule.Job]) -> Iterator[schedule.Job]:
             while not self._unexamined and (job := next(jobs, None)):
@@ -516,8 +547,12 @@ class _NightRunner:
 
         for is_parallel, group, ends_s in self._groups(until_s):
             budget = self._context.budget.until(self._context.time_at(1.0) - (until_s - ends_s))
+            has_failure = any(one.finding.state in FAILING for one in _unaccepted(self._rechecks))
+            last_s = (
+                ends_s if is_parallel or has_failure else max(ends_s, budget.end_s - QUICK_S - OVERHEAD_S)
+            )
             jobs = schedule.fresh_seeds(
-                group, self._night.seed, ends_s, self._settings.runs_max, self._backlog, budget
+                group, self._night.seed, last_s, self._settings.runs_max, self._backlog, budget
             )
             for first in jobs:
                 self._search(itertools.chain([first], until_failure(jobs)), is_parallel=is_parallel)

@@ -70,10 +70,7 @@ def fresh_seeds(
         campaign = min(waiting, key=share_used)
         suite = campaign.suite
         runs = runs_started[suite.name]
-        # The first seed may be the only one, so on real servers it keeps a length that the user gave.
-        has_given_length = "time_limit_s" in suite.explicit and not suite.config.cluster_kind.is_simulated
-        is_long = (runs + 1) % LONG_EVERY == 0 or (runs == 0 and has_given_length)
-        task = task_of(suite, is_long=is_long)
+        task = task_of(suite, is_long=(runs + 1) % LONG_EVERY == 0) if runs else _first_task(suite)
         task = replace(task, seed=next(seeds[campaign]), covered_sites=campaign.tally.sites.covered())
         # Leave time for the others' first seeds.
         share_s = budget.left_s / max(1, sum(map(needs_run, waiting)))
@@ -82,6 +79,17 @@ def fresh_seeds(
         )
         runs_started[suite.name] += 1
         yield campaign, task
+
+
+def _first_task(suite: Suite) -> Task:
+    """The first seed may be the only one, so on real servers it keeps a length that the user gave."""
+    has_given_length = "time_limit_s" in suite.explicit and not suite.config.cluster_kind.is_simulated
+    return task_of(suite, is_long=has_given_length)
+
+
+def least_tasks(campaign: SuiteCampaign, seed: int, backlog: Backlog) -> list[Task]:
+    """Return a basic check and a seed like those that a suite gets even after the budget."""
+    return [*checks_of(campaign, seed, backlog)[:1], _first_task(campaign.suite)]
 
 
 def _seeds(campaign: SuiteCampaign, root_seed: int, runs_max: int | None, backlog: Backlog) -> Iterator[int]:

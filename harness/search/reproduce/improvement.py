@@ -66,8 +66,11 @@ def improve(
     log: Callable[[str], None],
     *,
     is_accepted: bool,
+    until_s: float,
 ) -> Improvement:
-    """Save what a search from the form `start` has found, and measure it. `execution` is a stored run of that plan.
+    """Save what a search from the form `start` has found, and measure it until the monotonic time `until_s`.
+
+    `execution` is a stored run of that plan.
 
     Raises:
         SetupError: the folder cannot be written.
@@ -95,8 +98,12 @@ def improve(
     if reduction.is_interrupted:
         return Improvement(is_better, "the search was interrupted; the next one goes on from there")
 
-    rate = _measure(saved, _kind_name(name), log)
-    remark = f"with varied timing it failed in {_in_words(rate)}"
+    rate = _measure(saved, _kind_name(name), log, until_s - execution.results.wall_seconds)
+    remark = (
+        f"with varied timing it failed in {_in_words(rate)}"
+        if rate.trials
+        else "no time was left to measure it"
+    )
     return Improvement(is_better, remark if is_better else f"the search found no smaller one; {remark}")
 
 
@@ -135,11 +142,11 @@ def _with_original(saved: Saved, name: FormName, result: Result) -> Saved:
     return saved._replace(failure=failure)
 
 
-def _measure(saved: Saved, kind_name: str, log: Callable[[str], None]) -> Evidence:
+def _measure(saved: Saved, kind_name: str, log: Callable[[str], None], until_s: float) -> Evidence:
     """Run and record trials as a night does, and return their rate. One without a verdict is a miss."""
     kind = next(kind for kind in trials.kinds_of(saved) if kind.name == kind_name)
     signature = Signature.parse(saved.failure.signature)
-    until_s = time.monotonic() + MEASURE_S[kind.is_deterministic]
+    until_s = min(until_s, time.monotonic() + MEASURE_S[kind.is_deterministic])
     rate = saved.failure.of_kind(kind.name)
     with contextlib.suppress(KeyboardInterrupt):
         while rate.reproduced < MEASURED_TIMES[kind.is_deterministic] and time.monotonic() < until_s:

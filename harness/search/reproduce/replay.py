@@ -21,7 +21,8 @@ Unlike a nightly run, a replay adds no evidence to the corpus.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -173,32 +174,61 @@ class Replay:
         else:
             self.tries_max = TRIES_REAL
 
-        self.tries = self.reproduced = self.clean = 0
+        self.tries = self.reproduced = self.clean = self._unknown_in_a_row = 0
         self._shown: tuple[Outcome, Execution] | None = None
         self._has_failed_first = self._was_stopped_by_user = self.is_interrupted = False
 
-    def run(self, execute: Callable[[Plan], Execution]) -> Iterator[Result]:
-        """Make the tries and yield their results. `execute` runs a plan in a new run directory."""
-        unknown_in_a_row = 0
-        while self.tries < self.tries_max and not self.is_interrupted:
-            self.tries += 1
-            result, outcome = self._try(execute)
-            self.clean += outcome is Outcome.PASSED
-            self.reproduced += outcome is Outcome.REPRODUCED
-            self._has_failed_first |= self.reproduced == self.tries
-            unknown_in_a_row = unknown_in_a_row + 1 if outcome is Outcome.UNDECIDED else 0
-            yield result
-            is_hopeless = unknown_in_a_row >= UNKNOWN_IN_A_ROW_MAX and not self._is_deterministic
-            if self._stops_early and (self.reproduced or is_hopeless):
+    def run(
+        self,
+        execute: Callable[[Plan], Execution],
+        reruns: Callable[[Iterable[Plan]], Iterator[tuple[int, Execution]]] | None = None,
+    ) -> Iterator[Result]:
+        """Make the tries and yield their results. `execute` runs a plan in a new run directory.
+
+        On real time, `reruns` makes the tries after the first, several at a time.
+        """
+        while self._wants_try(self.tries + 1):
+            if reruns is not None and self.tries:
+                yield from self._side_by_side(reruns)
                 return
+            self.tries += 1
+            yield self._counted(*self._try(execute))
+
+    def _wants_try(self, number: int) -> bool:
+        is_hopeless = self._unknown_in_a_row >= UNKNOWN_IN_A_ROW_MAX and not self._is_deterministic
+        is_decided = self._stops_early and (self.reproduced or is_hopeless)
+        return number <= self.tries_max and not (self.is_interrupted or is_decided)
+
+    def _counted(self, result: Result, outcome: Outcome) -> Result:
+        self.clean += outcome is Outcome.PASSED
+        self.reproduced += outcome is Outcome.REPRODUCED
+        self._has_failed_first |= self.reproduced == self.tries
+        self._unknown_in_a_row = self._unknown_in_a_row + 1 if outcome is Outcome.UNDECIDED else 0
+        return result
+
+    def _side_by_side(
+        self, reruns: Callable[[Iterable[Plan]], Iterator[tuple[int, Execution]]]
+    ) -> Iterator[Result]:
+        """Make the remaining tries. Those that have begun when one shows the failure count too."""
+        started: list[Plan] = []
+
+        def next_plans() -> Iterator[Plan]:
+            for number in itertools.takewhile(self._wants_try, itertools.count(self.tries + 1)):
+                task = self._later_task(number)
+                started.append(self.plan if task is None else task.draw())
+                yield started[-1]
+
+        try:
+            for position, execution in reruns(next_plans()):
+                self.tries += 1
+                yield self._counted(*self._judge_and_keep(started[position], execution))
+        except KeyboardInterrupt:
+            self.is_interrupted = self._was_stopped_by_user = True
 
     def _try(self, execute: Callable[[Plan], Execution]) -> tuple[Result, Outcome]:
         """Make try number `self.tries`, which the caller has already counted."""
         plan = self._next_plan
-        earlier_tries = self.tries - 1
-        has_missed = self.reproduced < earlier_tries
-        if self.saved is not None and self._varies_plans and has_missed:
-            task = self._later_task(self.saved)
+        if (task := self._later_task(self.tries)) is not None:
             if self._is_deterministic and self._shown is not None:
                 # Most of them pass, so run without storing. Only a failure that outranks `shown` is run again below.
                 result = run_task(replace(task, keep=False))
@@ -206,12 +236,7 @@ class Replay:
                 if outcome <= max(self._shown[0], Outcome.UNDECIDED):
                     return result, outcome
             plan = task.draw()
-        execution = execute(plan)
-        result = summarize(execution)
-        self.is_interrupted = execution.results.interrupted
-        self._was_stopped_by_user = execution.was_stopped_by_user
-        outcome = self._judge(plan, result)
-        self._keep(outcome, execution)
+        result, outcome = self._judge_and_keep(plan, execute(plan))
         # After a miss on the virtual cluster, change the seed and the times.
         if plan.config.repeatability == "checked" and outcome is not Outcome.REPRODUCED:
             if self.tries == 1 and self.tries_max > 1 and (unfired := failpoints.unfired(plan, result)):
@@ -227,15 +252,29 @@ class Replay:
                 self._next_plan = self._whole_plan
         return result, outcome
 
-    def _later_task(self, saved: Saved) -> Task:
-        """Return each of the other saved plans as it is, and then trials of each kind in turn."""
-        kinds = [kind for kind in trials.kinds_of(saved, self._unfired) if kind.group == self._group]
+    def _later_task(self, number: int) -> Task | None:
+        """Return the task of a try that follows a miss, if the plans vary.
+
+        Each of the other saved plans runs as it is, and then trials of each kind take turns.
+        """
+        has_missed = self.reproduced < number - 1
+        if self.saved is None or not (self._varies_plans and has_missed):
+            return None
+        kinds = [kind for kind in trials.kinds_of(self.saved, self._unfired) if kind.group == self._group]
         saved_plans = [kind.plan for kind in kinds if kind.plan is not None]
-        if self.tries <= len(saved_plans):
-            return trials.task_of(saved_plans[self.tries - 1])
+        if number <= len(saved_plans):
+            return trials.task_of(saved_plans[number - 1])
         rotation = [kind for kind in kinds for _ in range(int(kind.weight))]
-        turn, position = divmod(self.tries - len(saved_plans) - 1, len(rotation))
-        return rotation[position].trial(saved, self.tries, turn + position)
+        turn, position = divmod(number - len(saved_plans) - 1, len(rotation))
+        return rotation[position].trial(self.saved, number, turn + position)
+
+    def _judge_and_keep(self, plan: Plan, execution: Execution) -> tuple[Result, Outcome]:
+        result = summarize(execution)
+        self.is_interrupted = execution.results.interrupted
+        self._was_stopped_by_user = execution.was_stopped_by_user
+        outcome = self._judge(plan, result)
+        self._keep(outcome, execution)
+        return result, outcome
 
     def _judge(self, plan: Plan | None, result: Result) -> Outcome:
         """Judge a try. A pass that could not have shown an open failure is no evidence against it."""

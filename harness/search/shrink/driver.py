@@ -28,7 +28,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from splitbrain.harness.run.checks.ddmin import ddmin
+from splitbrain.harness.run.checks.ddmin import ddmin_by
 
 Case = TypeVar("Case")
 Run = TypeVar("Run")
@@ -77,6 +77,7 @@ class Shrunk(Generic[Case, Run]):
     seconds: float
     is_complete: bool
     is_interrupted: bool
+    is_out_of_budget: bool = False
 
     @property
     def case(self) -> Case:
@@ -118,11 +119,11 @@ class Shrinker(ABC, Generic[Case, Run]):
 
     def shrink(self) -> Shrunk[Case, Run]:
         """Search until the passes are done, the budget is spent or the user interrupts."""
-        is_complete = is_interrupted = False
+        is_complete = is_interrupted = is_out_of_budget = False
         try:
             is_complete = self.search()
         except BudgetSpent:
-            pass
+            is_out_of_budget = True
         except KeyboardInterrupt:
             is_interrupted = True
         return Shrunk(
@@ -133,6 +134,7 @@ class Shrinker(ABC, Generic[Case, Run]):
             seconds=self._budget.clock() - self._started_s,
             is_complete=is_complete,
             is_interrupted=is_interrupted,
+            is_out_of_budget=is_out_of_budget,
         )
 
     def spent(self) -> float:
@@ -143,10 +145,8 @@ class Shrinker(ABC, Generic[Case, Run]):
             self.attempts / self._budget.attempts,
         )
 
-    def consider(self, candidate: Case) -> bool:
-        """Run a candidate, and return whether it reproduced the failure; if so, it becomes the best case.
-
-        A candidate that was already run `tries_allowed` times is skipped.
+    def is_due(self, candidate: Case) -> bool:
+        """Whether a candidate may be run once more; if so, count that try.
 
         Raises:
             BudgetSpent: the search is over.
@@ -156,8 +156,14 @@ class Shrinker(ABC, Generic[Case, Run]):
             return False
         if self.attempts and self.spent() >= 1:
             raise BudgetSpent
-        run = self.reproduce(candidate)
         self._tries[digest] += 1
+        return True
+
+    def consider(self, candidate: Case) -> bool:
+        """Run a candidate if it `is_due`. Return whether it reproduced the failure; if so, it becomes the best case."""
+        if not self.is_due(candidate):
+            return False
+        run = self.reproduce(candidate)
         self.record(candidate, run)
         return run is not None
 
@@ -170,14 +176,19 @@ class Shrinker(ABC, Generic[Case, Run]):
         if self._report is not None:
             self._report(Step(self.attempts, self.stage, candidate, run is not None))
 
+    def first_failing(self, candidates: Iterable[Case]) -> int | None:
+        """Run the candidates in order until one fails, and return its position."""
+        return next((number for number, case in enumerate(candidates) if self.consider(case)), None)
+
     def consider_first(self, candidates: Iterable[Case]) -> bool:
-        """Run the candidates in order until one fails."""
-        return any(self.consider(candidate) for candidate in candidates)
+        """Run the candidates in order until one fails, and return whether one did."""
+        return self.first_failing(candidates) is not None
 
     def minimize(self, items: Iterable[Item], keep: Callable[[list[Item]], Case]) -> bool:
         """Remove items by delta debugging, and return whether any was removed. `keep` builds the case for a sublist."""
         everything = list(items)
-        return len(ddmin(everything, lambda kept: self.consider(keep(kept)))) < len(everything)
+        kept = ddmin_by(everything, lambda sublists: self.first_failing(map(keep, sublists)))
+        return len(kept) < len(everything)
 
 
 def _digest(case: object) -> bytes:

@@ -12,7 +12,8 @@ after the load has ended. The same passes serve the virtual cluster, which runs 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
@@ -26,12 +27,12 @@ from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.checks.failures import STORED_CONFIGURATIONS_MAX, violations_of
 from splitbrain.harness.run.checks.migrations import failures_in
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.run.rerun import rerun
+from splitbrain.harness.run.rerun import Reruns, stored_rerun
 from splitbrain.harness.search.shrink import counterexample, cut, edits
 from splitbrain.harness.search.shrink.cut import LENGTH_SHARE_MAX
-from splitbrain.harness.search.shrink.driver import Budget, Shrinker, Step
+from splitbrain.harness.search.shrink.driver import Budget, BudgetSpent, Shrinker, Step
 from splitbrain.harness.seeds import MAX_SEED
-from splitbrain.harness.store import files, node_events
+from splitbrain.harness.store import files, node_events, store
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.performed import read_performance
 from splitbrain.harness.store.results import Results
@@ -113,6 +114,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     Args:
         directory: the store.
         tries: the number of rounds.
+        reruns: runs the candidates of one step side by side; without it, they run one after another.
     """
 
     best_run: FailingRun
@@ -126,6 +128,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         original: FailingRun,
         directory: Path,
         tries: int,
+        reruns: Reruns | None = None,
     ) -> None:
         super().__init__(plan, budget, report)
         self.best_run = original
@@ -135,35 +138,79 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         self._needs_final_reads = edits.needs_final_reads(plan) or (
             check in CHECKERS and not CHECKERS[check].judges_prefixes
         )
-        self._directory = directory
+        self._directory, self._reruns = directory, reruns
+        self._run_s = 0.0  # how long the last run took
         self._rounds, self._round, self._first_seed = tries, 1, plan.seed
 
+    def spent(self) -> float:
+        """Count the next run too, so that it ends in time. A failure on virtual time runs once more at the end."""
+        runs = 1 if self.best.config.repeatability == "statistical" else 2
+        return super().spent() + runs * self._run_s / (self._budget.seconds or 1.0)
+
     def reproduce(self, candidate: Plan) -> FailingRun | None:
-        """Run a candidate in a new run directory, which replaces the best one if the run fails."""
-        with rerun(candidate, self._directory) as attempt:
-            results, run_dir = attempt.execution.results, attempt.execution.run_dir
-            if results.valid is True:
-                return None
+        """Run a candidate in a new run directory, which stays if the run fails."""
+        return self._failing(candidate, stored_rerun(candidate, self._directory))
+
+    def _failing(self, candidate: Plan, execution: Execution) -> FailingRun | None:
+        """Return a stored run if it has the violation, and else remove it."""
+        results, run_dir, role = execution.results, execution.run_dir, self.best_run.role
+        self._run_s = results.wall_seconds
+        if results.valid is not True:
             ops = read_history(run_dir / files.HISTORY).lines
-            role = self.best_run.role
-            run = FailingRun.find(
-                candidate, ops, results, self.best_run.violation, run_dir=run_dir, role=role
-            )
-            if run is None:
-                return None
-            execution = attempt.keep(replacing=self.best_run.execution)
-            return FailingRun(
-                ops, results, run.violation, execution, read_performance(run_dir).positions, role
-            )
+            like = self.best_run.violation
+            if run := FailingRun.find(candidate, ops, results, like, run_dir=run_dir, role=role):
+                positions = read_performance(run_dir).positions
+                return FailingRun(ops, results, run.violation, execution, positions, role)
+        store.discard(run_dir)
+        return None
+
+    def record(self, candidate: Plan, run: FailingRun | None) -> None:
+        """Count an attempt. A failing run replaces the best one in the store."""
+        replaced = self.best_run.execution if run is not None else None
+        super().record(candidate, run)
+        if replaced is not None:
+            store.discard(replaced.run_dir)
 
     def consider(self, candidate: Plan) -> bool:
-        """Run a candidate, unless it has no operations at all; return whether it reproduced the failure."""
+        """Run a candidate, and return whether it reproduced the failure."""
+        return (plan := self._to_run(candidate)) is not None and super().consider(plan)
+
+    def first_failing(self, candidates: Iterable[Plan]) -> int | None:
+        """Start candidates until one has failed, wait for all, and return the position of the first that has."""
+        if self._reruns is None:
+            return super().first_failing(candidates)
+        started: list[tuple[int, Plan]] = []
+        first: int | None = None
+
+        def plans() -> Iterator[Plan]:
+            with contextlib.suppress(BudgetSpent):  # the runs in flight still count
+                for position, candidate in enumerate(candidates):
+                    if first is not None:
+                        return
+                    if (plan := self._to_run(candidate)) is not None and self.is_due(plan):
+                        started.append((position, plan))
+                        yield plan
+
+        for number, execution in self._reruns(plans(), self._directory):
+            position, plan = started[number]
+            if first is not None and first < position:
+                store.discard(execution.run_dir)
+                continue
+            run = self._failing(plan, execution)
+            self.record(plan, run)
+            first = first if run is None else position
+        if first is None and self.attempts and self.spent() >= 1:
+            raise BudgetSpent
+        return first
+
+    def _to_run(self, candidate: Plan) -> Plan | None:
+        """Return the plan that runs for a candidate; None if it has no operations at all."""
         candidate = self._with_needed_final_reads(candidate)
         if not self.best_run.violation.inside:  # the probes of majorities follow the whole history
             candidate = replace(
                 candidate, majority_writes=(), config=replace(candidate.config, bare_majorities=False)
             )
-        return bool(candidate.ops or candidate.final) and super().consider(self._reseeded(candidate))
+        return self._reseeded(candidate) if candidate.ops or candidate.final else None
 
     def _with_needed_final_reads(self, candidate: Plan) -> Plan:
         return edits.with_final_reads_of(candidate, self._origin) if self._needs_final_reads else candidate
@@ -205,14 +252,17 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         return any(successes)
 
     def _counterexample(self) -> bool:
-        run = self.best_run
-        for name, candidate in counterexample.candidates(
-            self.best, run.ops, run.results, run.violation, run.positions
-        ):
-            self.stage = name
-            if _is_large_gain(candidate, self.best) and self.consider(candidate):
-                return True
-        return False
+        run, best = self.best_run, self.best
+
+        def large_gains() -> Iterator[Plan]:
+            for name, candidate in counterexample.candidates(
+                best, run.ops, run.results, run.violation, run.positions
+            ):
+                self.stage = name
+                if _is_large_gain(candidate, best):
+                    yield candidate
+
+        return self.consider_first(large_gains())
 
     def _span(self) -> cut.Span:
         run = self.best_run

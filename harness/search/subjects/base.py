@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.definition.plan import Plan
     from splitbrain.harness.run.execute import Execution
     from splitbrain.harness.run.progress import Progress
+    from splitbrain.harness.run.rerun import Reruns
     from splitbrain.harness.search.shrink.driver import Shrunk, Step
     from splitbrain.harness.store.facts import RunRecord
 
@@ -306,12 +307,14 @@ class StoredRun(NamedTuple):
         store: the directory in which the shrunk run is stored.
         tries: how often a candidate may be run on real nodes.
         report: called after each attempt.
+        reruns: runs several candidates at a time, if they may share the machine.
     """
 
     run_dir: Path
     store: Path
     tries: int
     report: Callable[[Step[Plan]], None]
+    reruns: Reruns | None = None
 
 
 class Reduction(NamedTuple):

@@ -6,6 +6,7 @@ from, and may need several tries for each candidate. Traced nodes are real progr
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
@@ -181,6 +182,7 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
         original=original,
         directory=stored.store,
         tries=stored.tries,
+        reruns=stored.reruns,
     )
     try:
         shrunk = shrinker.shrink()
@@ -203,11 +205,15 @@ def _after_replay(
 ) -> Reduction | None:
     """Replay a saved failure, which has no history, and shrink the first run that fails."""
     clusters.check(plan)
+    until_s = time.monotonic() + (seconds or SHRINK_REAL_S)
     for _ in range(1 if plan.config.cluster_kind.is_traced else stored.tries):
         with rerun(plan, stored.store) as attempt:
-            if reduction := shrink(plan, seconds, stored._replace(run_dir=attempt.execution.run_dir), wanted):
+            left_s = max(until_s - time.monotonic(), 0.001)
+            if reduction := shrink(plan, left_s, stored._replace(run_dir=attempt.execution.run_dir), wanted):
                 attempt.keep()
                 return reduction
+        if time.monotonic() >= until_s:
+            break
     return None
 
 

@@ -42,6 +42,7 @@ JOBS_MAX = 10_000
 JOBS_HELP = (
     "number of runs at a time (default: one for each core; on real time, as many as the machine has room for)"
 )
+REAL_JOBS_HELP = "number of runs at a time on real time (default: as many as the machine has room for)"
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
 # The time that a stopping worker has to undo the faults that it injected into real nodes.

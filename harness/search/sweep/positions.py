@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.run.progress import positions_to
@@ -12,7 +13,14 @@ from splitbrain.harness.search.subjects.base import Result, Task
 
 def run(directory: Path, task: Task) -> Result:
     """Run a task in a worker, and keep its position in the directory."""
-    file = _file_of(directory, task.suite)
+    with kept(directory, task.suite):
+        return run_task(task)
+
+
+@contextlib.contextmanager
+def kept(directory: Path, label: str) -> Iterator[None]:
+    """Keep the position of the block's run in the directory."""
+    file = _file_of(directory, label)
 
     def write(position: str) -> None:
         with contextlib.suppress(OSError):  # it is only for a display
@@ -20,7 +28,7 @@ def run(directory: Path, task: Task) -> Result:
 
     try:
         with positions_to(write):
-            return run_task(task)
+            yield
     finally:
         with contextlib.suppress(OSError):
             file.unlink()

@@ -1,8 +1,9 @@
 """Lets runs on real time share the machine, as far as that changes no verdict.
 
 Rules
-    1. The first run of a system has the machine to itself. What it uses of CPU and memory gives the system's *width*:
-       how many of its runs fit at once. A run then takes 1 / width of the machine.
+    1. The first run of a system has the machine to itself. Its median use of CPU and its peak use of memory give the
+       system's *width*: how many of its runs fit at once. A run then takes 1 / width of the machine. To start and to
+       remove nodes takes more, so a run joins others only once the machine has been calm for `CALM_S`.
     2. Only runs that have their own nodes, addresses and data are shared (`clusters.registry.can_share`).
     3. The machine is *late* if it has had no idle time for `LATE_S` on end. A run that met this beside others, and
        shows only what lateness can cause (`CheckKind.depends_on_speed`), is repeated alone, and its width is halved.
@@ -15,28 +16,42 @@ import contextlib
 import functools
 import itertools
 import math
+import statistics
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters import registry
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.harness.process import machine_load
+from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.process.machine_load import Load
+from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.run.progress import show_position
+from splitbrain.harness.run.rerun import Execute, Reruns, stored_rerun
 from splitbrain.harness.search.subjects.base import Result, Task
-from splitbrain.harness.search.sweep import pool
+from splitbrain.harness.search.subjects.cluster import summarize
+from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.sweep import pool, positions
 from splitbrain.harness.store import store
 from splitbrain.harness.store.check_kinds import check_kind
 
 WIDTH_MAX = 8  # without --jobs; Docker starts and removes containers one after another
-CPU_SHARE, MEMORY_SHARE = 0.8, 0.5  # of the machine, for all runs together
+CPU_SHARE, MEMORY_SHARE = 0.9, 0.5  # of the machine, for all runs together
+CALM_SHARE, CALM_S = 0.8, 1.0  # the use of the cores, and the time since it was higher or a run has started
 BUSY_SHARE, LATE_S = 0.95, 5.0  # half of the shortest stall that fails a run
 SAMPLE_S = 0.4
+
+R = TypeVar("R")  # what a worker returns
 
 
 @dataclass(slots=True)
@@ -46,6 +61,7 @@ class _Run:
     task: Task
     width: int
     first: Load | None
+    cores: list[float] = field(default_factory=list)  # in use at each sample
     free_bytes_min: float = math.inf
     is_shared: bool = False
     is_late: bool = False
@@ -61,6 +77,7 @@ class Sharing:
         self._repeats: deque[Task] = deque()
         self._load: Load | None = None
         self._busy_s = 0.0  # for how long the machine has had no idle time
+        self._calm_since_s = 0.0
 
     @property
     def is_local(self) -> bool:
@@ -86,7 +103,48 @@ class Sharing:
         idle: Callable[[], None],
     ) -> Generator[Result, None, None]:
         """Run the tasks by the rules of the module, and yield one result for each."""
+        outcomes = self._outcomes(tasks, work, failed, idle, result_of=lambda result: result)
+        with contextlib.closing(outcomes):
+            yield from (result for _, result in outcomes)
 
+    def reruns(self, config: Config, run: Execute | None = None) -> Reruns | None:
+        """Return the `Reruns` for plans with these settings; None if those always run one at a time."""
+        self.width(config)
+        if config.repeatability != "statistical" or self._widths.get(_system(config)) == 1:
+            return None
+        return functools.partial(self._reruns, run)
+
+    def _reruns(
+        self, run: Execute | None, plans: Iterable[Plan], directory: Path
+    ) -> Iterator[tuple[int, Execution]]:
+        def show_oldest() -> None:
+            known = (positions.read(Path(folder), one.task.suite) for one in self._running.values())
+            if position := next(filter(None, known), None):
+                show_position(position)
+
+        tasks = (
+            Task(Prepared(plan.config), plan.seed, plan=plan, suite=str(number))
+            for number, plan in enumerate(plans)
+        )
+        with scratch.temporary("positions") as folder:
+            outcomes = self._outcomes(
+                tasks,
+                work=functools.partial(_rerun, run, directory, Path(folder)),
+                failed=lambda _task, why: SetupError(f"a run was lost: {why}; try --jobs 1"),
+                idle=show_oldest,
+                result_of=lambda outcome: summarize(_unless_error(outcome)),
+            )
+            with contextlib.closing(outcomes):
+                yield from ((int(task.suite), _unless_error(outcome)) for task, outcome in outcomes)
+
+    def _outcomes(
+        self,
+        tasks: Iterable[Task],
+        work: Callable[[Task], R],
+        failed: Callable[[Task, str], R],
+        idle: Callable[[], None],
+        result_of: Callable[[R], Result],
+    ) -> Generator[tuple[Task, R], None, None]:
         def sample_and_idle() -> None:
             self._sample()
             idle()
@@ -100,10 +158,11 @@ class Sharing:
             idle=sample_and_idle,
         )
         with contextlib.closing(results):
-            for number, result in results:
+            for number, outcome in results:
                 self._sample()
-                if self._counts(self._running.pop(number), result):
-                    yield result
+                run = self._running.pop(number)
+                if self._counts(run, result_of(outcome)):
+                    yield run.task, outcome
 
     def _admitted(self, tasks: Iterator[Task]) -> Iterator[tuple[int, Task] | pool.Later]:
         """Yield each task once there is room for it. It is drawn as late as possible, since it has a deadline."""
@@ -126,11 +185,14 @@ class Sharing:
             else:
                 return
             self._running[number] = _Run(task, width, machine_load.sample())
+            self._calm_since_s = time.monotonic()
             for run in self._running.values():
                 run.is_shared |= len(self._running) > 1
             yield number, task
 
     def _has_room(self, width: int) -> bool:
+        if self._running and self._jobs is None and time.monotonic() < self._calm_since_s + CALM_S:
+            return False
         widths = (max(1, min(run.width, self.width(run.task.config))) for run in self._running.values())
         return sum(1 / other for other in widths) + 1 / width <= 1.001
 
@@ -139,15 +201,16 @@ class Sharing:
         if now is None or (before is not None and now.at_s - before.at_s < SAMPLE_S):
             return
         self._load = now
-        if before is not None:
-            seconds, used_s = (
-                now.at_s - before.at_s,
-                now.busy_s + now.waiting_s - before.busy_s - before.waiting_s,
-            )
-            self._busy_s = (
-                self._busy_s + seconds if used_s >= BUSY_SHARE * machine_load.cores() * seconds else 0.0
-            )
+        if before is None:
+            return
+        seconds = now.at_s - before.at_s
+        cores, waiting = (now.busy_s - before.busy_s) / seconds, (now.waiting_s - before.waiting_s) / seconds
+        share = (cores + waiting) / machine_load.cores()
+        self._busy_s = self._busy_s + seconds if share >= BUSY_SHARE else 0.0
+        if share >= CALM_SHARE:
+            self._calm_since_s = now.at_s
         for run in self._running.values():
+            run.cores.append(cores)
             run.free_bytes_min = min(run.free_bytes_min, now.free_bytes)
             run.is_late |= run.first is not None and min(self._busy_s, now.at_s - run.first.at_s) >= LATE_S
 
@@ -172,10 +235,10 @@ class Sharing:
         return False
 
     def _measured_width(self, run: _Run) -> int:
-        first, last, config = run.first, machine_load.sample(), run.task.config
-        if first is None or last is None:
+        first, config = run.first, run.task.config
+        if first is None or not run.cores:
             return 1
-        cores = max(0.01, (last.busy_s - first.busy_s) / (last.at_s - first.at_s))
+        cores = max(0.01, statistics.median(run.cores))
         used_bytes = max(1.0, first.free_bytes - run.free_bytes_min)
         fitting = min(CPU_SHARE * machine_load.cores() / cores, MEMORY_SHARE * first.free_bytes / used_bytes)
         width = max(1, min(WIDTH_MAX, int(fitting)))
@@ -192,8 +255,23 @@ def may_be_due_to_lateness(result: Result) -> bool:
     return bool(names) and all(check_kind(name).depends_on_speed for name in names)
 
 
-def _numbered(work: Callable[[Task], Result], job: tuple[int, Task]) -> tuple[int, Result]:
+def _numbered(work: Callable[[Task], R], job: tuple[int, Task]) -> tuple[int, R]:
     return job[0], work(job[1])
+
+
+def _rerun(run: Execute | None, directory: Path, folder: Path, task: Task) -> Execution | SplitbrainError:
+    """Run a task's plan in a worker. An error is returned, so that the parent can raise it."""
+    with UNINTERRUPTED, positions.kept(folder, task.suite):
+        try:
+            return stored_rerun(task.draw(), directory, run)
+        except SplitbrainError as error:
+            return error
+
+
+def _unless_error(outcome: Execution | SplitbrainError) -> Execution:
+    if isinstance(outcome, SplitbrainError):
+        raise outcome
+    return outcome
 
 
 def _system(config: Config) -> object:

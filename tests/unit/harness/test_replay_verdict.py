@@ -35,7 +35,8 @@ TRIES = {
         ("pass failure pass", "invalid"),
     ],
 )
-def test_the_verdict_of_several_tries(tmp_path, monkeypatch, tries, verdict):
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_the_verdict_of_several_tries(tmp_path, monkeypatch, tries, verdict, is_shared):
     failure = corpus.FailureRecord(
         suite="s", signature=SIGNATURE, since="", found_by="", version=corpus.VERSION
     )
@@ -49,5 +50,9 @@ def test_the_verdict_of_several_tries(tmp_path, monkeypatch, tries, verdict):
     monkeypatch.setattr(replay, "store", mock.Mock())
     monkeypatch.setattr(replay.single_run, "validate_plan", lambda plan: plan)
     subject = replay.Replay(folder, len(results))
-    assert list(subject.run(lambda _plan: next(runs))) == results
+
+    def all_at_once(plans):
+        return ((number, next(runs)) for number in reversed(range(len(list(plans)))))
+
+    assert list(subject.run(lambda _plan: next(runs), all_at_once if is_shared else None)) == results
     assert subject.valid == verdict

@@ -3,6 +3,7 @@
 import dataclasses
 import itertools
 import types
+from unittest import mock
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ from splitbrain.harness.definition.drivers.raft import simulated
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.run.rerun import stored_rerun
 from splitbrain.harness.search.shrink import counterexample, real_nodes
 from splitbrain.harness.search.shrink.attempt import attempt
 from splitbrain.harness.search.shrink.driver import Budget
@@ -39,7 +41,7 @@ def failing(tmp_path_factory):
     return plan, real_nodes.FailingRun.find(plan, lines, execution.results)
 
 
-def search(failing, tmp_path, monkeypatch, tries=3, run=execute):
+def search(failing, tmp_path, monkeypatch, tries=3, run=execute, reruns=None):
     """Shrink with another seed for each run; return the result and the steps that were reported."""
     steps, seeds = [], itertools.count(1000)
 
@@ -55,14 +57,24 @@ def search(failing, tmp_path, monkeypatch, tries=3, run=execute):
         original=original,
         directory=tmp_path,
         tries=tries,
+        reruns=reruns,
     )
     return shrinker.shrink(), steps
 
 
+def three_at_a_time(plans, directory):
+    """The last of each three ends first."""
+    numbered = enumerate(plans)
+    while batch := list(itertools.islice(numbered, 3)):
+        yield from ((number, stored_rerun(plan, directory)) for number, plan in reversed(batch))
+
+
 @pytest.mark.integration
-def test_a_run_comes_down_to_a_small_one_that_is_stored_and_invalid(failing, tmp_path, monkeypatch):
+@pytest.mark.parametrize("reruns", [None, three_at_a_time])
+def test_a_run_comes_down_to_a_small_one_that_is_stored_and_invalid(failing, tmp_path, monkeypatch, reruns):
     plan, original = failing
-    shrunk, steps = search(failing, tmp_path, monkeypatch)
+    shrunk, steps = search(failing, tmp_path, monkeypatch, reruns=reruns)
+    assert shrunk.run.execution.plan.ops == shrunk.case.ops
     assert shrunk.cases, steps
     assert len(shrunk.case.ops) + len(shrunk.case.final) <= len(plan.ops) // 4
     assert shrunk.run.execution.results.valid is False
@@ -88,7 +100,9 @@ def test_what_never_fails_again_is_tried_so_often_and_no_more(failing, tmp_path,
 def test_the_time_after_the_last_operation_goes_before_any_fault_is_removed(failing, tmp_path, monkeypatch):
     plan, original = failing
     longer = msgspec.structs.replace(plan, config=msgspec.structs.replace(plan.config, time_limit_s=60.0))
-    late = dataclasses.replace(original, violation=Failure(None, 0, 63 * 10**9, "set"), execution=object())
+    late = dataclasses.replace(
+        original, violation=Failure(None, 0, 63 * 10**9, "set"), execution=mock.Mock(run_dir=tmp_path / "run")
+    )
     monkeypatch.setattr(counterexample, "candidates", lambda *_: ())
     monkeypatch.setattr(real_nodes.RealNodeShrinker, "reproduce", lambda *_: late)
     shrinker = real_nodes.RealNodeShrinker(
@@ -96,6 +110,23 @@ def test_the_time_after_the_last_operation_goes_before_any_fault_is_removed(fail
     )
     shrunk = shrinker.shrink().case
     assert (shrunk.ops, shrunk.faults, round(shrunk.config.time_limit_s)) == (plan.ops, plan.faults, 7)
+
+
+def test_no_run_begins_that_would_end_after_the_budget(failing, tmp_path, monkeypatch):
+    now_s = [0.0]
+
+    def slow_pass(plan, run_dir, _progress):
+        now_s[0] += 10
+        return mock.Mock(run_dir=run_dir, results=mock.Mock(valid=True, interrupted=False, wall_seconds=10))
+
+    monkeypatch.setattr("splitbrain.harness.run.rerun.execute", slow_pass)
+    plan, original = failing
+    plan = msgspec.structs.replace(plan, config=msgspec.structs.replace(plan.config, cluster="local"))
+    budget = Budget(35, clock=lambda: now_s[0])
+    shrunk = real_nodes.RealNodeShrinker(
+        plan, budget, original=original, directory=tmp_path, tries=9
+    ).shrink()
+    assert (shrunk.seconds, shrunk.is_out_of_budget) == (30, True)
 
 
 def test_ctrl_c_ends_the_search_and_not_only_a_run(failing, tmp_path, monkeypatch):

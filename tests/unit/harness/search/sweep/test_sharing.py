@@ -18,7 +18,8 @@ GB = 10**9
 class Machine:
     """Two cores and 16 GB. It is also the pool, in which a run takes 10 s, and starts a second after the last."""
 
-    def __init__(self, monkeypatch, cores_per_run, bytes_per_run=0, is_disturbed=False):
+    def __init__(self, monkeypatch, cores_per_run, bytes_per_run=0, is_disturbed=False, starting_s=0):
+        self.starting_s, self.most_starting = starting_s, 0  # a start takes both cores
         self.cores_per_run, self.bytes_per_run, self.is_disturbed = cores_per_run, bytes_per_run, is_disturbed
         self.now_s = self.busy_s = 0.0
         self.running, self.most, self.said, self.started = [], 0, [], []
@@ -36,8 +37,10 @@ class Machine:
                 self.running.append((self.now_s + 10, job))
                 self.started.append(job[1])
             self.most = max(self.most, len(self.running))
+            starting = sum(self.now_s < end_s - 10 + self.starting_s for end_s, _ in self.running)
+            self.most_starting = max(self.most_starting, starting)
             self.now_s += 1
-            is_full = self.is_disturbed and len(self.running) > 1
+            is_full = starting or (self.is_disturbed and len(self.running) > 1)
             self.busy_s += 2 if is_full else min(2, self.cores_per_run * len(self.running))
             idle()
             if self.running and self.running[0][0] <= self.now_s:
@@ -60,7 +63,7 @@ class Machine:
 @pytest.mark.parametrize(
     ("cores", "memory", "jobs", "most"),
     [
-        (0.3, 0, None, 5),
+        (0.35, 0, None, 5),
         (0.01, 0, None, 8),
         (1.0, 0, None, 1),
         (0.01, 3 * GB, None, 2),
@@ -73,6 +76,12 @@ def test_the_first_run_decides_how_many_share(monkeypatch, cores, memory, jobs, 
     assert sorted(machine.run(jobs=jobs)) == list(range(12))
     assert machine.most == most
     assert [f"{most} run" in line for line in machine.said] == ([] if jobs else [True])
+
+
+def test_the_start_of_nodes_delays_the_next_run_and_does_not_lower_the_number(monkeypatch):
+    machine = Machine(monkeypatch, 0.5, starting_s=2)
+    machine.run()
+    assert (machine.most, machine.most_starting) == (3, 1)
 
 
 @pytest.mark.parametrize("cluster", ["ssh", "external", "compose"])
@@ -109,7 +118,7 @@ STALL = {
     ],
 )
 def test_only_what_a_late_machine_explains_is_run_again(monkeypatch, failure, is_disturbed, is_repeated):
-    machine, beside = Machine(monkeypatch, 0.3, is_disturbed=is_disturbed), []
+    machine, beside = Machine(monkeypatch, 0.35, is_disturbed=is_disturbed), []
 
     def outcome(task):
         beside.extend([len(machine.running) - 1] * (task.seed == 2))
