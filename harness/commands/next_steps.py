@@ -104,8 +104,8 @@ def first_sweep(origin: Origin) -> list[Row]:
     sweep = origin.planned_sweep()
     if sweep is None:
         return []
-    kinds = [kind for kind in sweep.kinds() if kind.why_skipped is None]
-    return [step("try other fault mixes" if len(kinds) > 1 else "try more seeds", origin.sweep_command())]
+    action = "try other fault mixes" if sweep.has_several_kinds() else "try more seeds"
+    return [step(action, origin.sweep_command())]
 
 
 def step(action: str, command: str) -> Row:

@@ -6,7 +6,9 @@ import argparse
 import sys
 from pathlib import Path
 
+from splitbrain.checkers.interpret.files import read_history
 from splitbrain.harness.report import plot
+from splitbrain.harness.run.checks.effect import spans_of
 from splitbrain.harness.store import files
 from splitbrain.harness.store.results import read_results
 
@@ -24,6 +26,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Write the plot, and print its path."""
     file: Path = args.output or args.run_dir / files.PLOT
-    plot.save(args.run_dir, read_results(args.run_dir), file)
+    results = read_results(args.run_dir)
+    plot.save(spans_of(read_history(args.run_dir / files.HISTORY).lines), results, file)
     sys.stdout.write(f"{file}\n")
     return 0

@@ -45,7 +45,7 @@ def present(execution: Execution) -> Execution:
     run_dir = execution.run_dir
     if (failure := execution.results.failure) is not None:
         execution = replace(execution, timeline=excerpt.read(run_dir, failure).section()).revise()
-    plot.save(run_dir, execution.results, run_dir / files.PLOT)
+    plot.save(execution.spans, execution.results, run_dir / files.PLOT)
     trace.save(run_dir, execution.plan, execution.results)
     page.save(run_dir)
     return execution

@@ -13,7 +13,6 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from splitbrain.checkers.interpret.files import read_history
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.report.axes import (
@@ -26,7 +25,7 @@ from splitbrain.harness.report.axes import (
     bands_of,
     label,
 )
-from splitbrain.harness.run.checks.effect import NEVER_NS, Span, spans_of
+from splitbrain.harness.run.checks.effect import NEVER_NS, Span
 from splitbrain.harness.store import files, links
 from splitbrain.harness.store.results import Results, StoredFault
 
@@ -168,13 +167,18 @@ def _line(x1: float, y1: float, x2: float, y2: float) -> str:
     )
 
 
-def save(run_dir: Path, result: Results, file: Path) -> None:
-    """Draw the run with this result.
+def save(spans: Sequence[Span], result: Results, file: Path) -> None:
+    """Draw the run with these operations and this result.
 
     Raises:
         SetupError: the file cannot be written.
     """
-    picture = of_run(run_dir / files.HISTORY, result)
+    bug = f", bug {result.bug}" if result.bug else ""
+    title = (
+        f"{result.system} on {result.cluster}, workload {result.workload}, seed {result.seed}{bug}: "
+        f"{result.verdict}, {counted(result.ops, 'operation')}, {counted(result.faults, 'fault')}"
+    )
+    picture = draw(title, spans, result.fault_events)
     try:
         # Do not write through a link in a run directory. Any other name is the user's choice, such as /dev/stdout.
         if file.name == files.PLOT:
@@ -182,13 +186,3 @@ def save(run_dir: Path, result: Results, file: Path) -> None:
         file.write_text(picture, encoding="utf-8")
     except OSError as error:
         raise SetupError(f"plot {file}: cannot be written ({error.strerror}); choose another place") from None
-
-
-def of_run(history: Path, result: Results) -> str:
-    """Return the SVG image of a stored run."""
-    bug = f", bug {result.bug}" if result.bug else ""
-    title = (
-        f"{result.system} on {result.cluster}, workload {result.workload}, seed {result.seed}{bug}: "
-        f"{result.verdict}, {counted(result.ops, 'operation')}, {counted(result.faults, 'fault')}"
-    )
-    return draw(title, spans_of(read_history(history).lines), result.fault_events)

@@ -142,9 +142,10 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
 def _operations(execution: Execution) -> str:
     results = execution.results
     outcomes = [f"{results.ok} ok"]
-    if execution.mismatches:
-        outcomes.append(counted(execution.mismatches, "cas mismatch", "cas mismatches"))
-    if refused := results.fail - execution.mismatches:
+    mismatches = sum(span.outcome == "fail" and span.error == "mismatch" for span in execution.spans)
+    if mismatches:
+        outcomes.append(counted(mismatches, "cas mismatch", "cas mismatches"))
+    if refused := results.fail - mismatches:
         outcomes.append(f"{refused} refused")
     if results.info:
         outcomes.append(f"{results.info} with unknown outcome")

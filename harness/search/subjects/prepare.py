@@ -96,6 +96,14 @@ class Prepared(msgspec.Struct, frozen=True):
 
         return kinds_of(self.sweep())
 
+    def has_several_kinds(self) -> bool:
+        """Whether a search runs more than one kind. The basic checks are asked last, since each draws a plan."""
+        from splitbrain.harness.definition.plan.run_kinds import kinds_of_seeds  # noqa: PLC0415 - see the module
+
+        if sum(kind.why_skipped is None for kind in kinds_of_seeds(self.sweep())) > 1:
+            return True
+        return sum(kind.why_skipped is None for kind in self.kinds()) > 1
+
     def basic_checks(self) -> dict[str, Obstacle | None]:
         """Return the checks that open a campaign, each with None or the reason why it cannot run."""
         if (
