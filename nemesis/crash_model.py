@@ -13,7 +13,7 @@ The ext4 model
     - It treats the contents of files as the strict model does, and names as the ordered model does.
     - A sync of a file also makes its name durable.
 
-The ordered model (`surviving_changes`, `surviving_names`), which older stored plans need for their replay
+The ordered model (`surviving_changes`, `surviving_names`), for plans whose `crash_model` names it
     - A power loss discards all pending writes, except for the beginning of a file's first one if that is torn.
     - A prefix of the pending creations, renames and removals of the whole disk is kept.
 

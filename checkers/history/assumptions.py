@@ -33,7 +33,7 @@ class NamedAssumption(msgspec.Struct, frozen=True):
     meaning: str
 
 
-#: By the word that stands for each in `History.ignored`. Releases up to 0.6.0 spell it ``--field ignore=WORD``.
+#: By the word that stands for each in `History.ignored`. ``--field ignore=WORD`` declares it too.
 NAMED_ASSUMPTIONS = {
     "results": NamedAssumption("irrelevant-results", "results that the model does not use are irrelevant"),
     "arguments": NamedAssumption(

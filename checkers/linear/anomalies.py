@@ -44,7 +44,7 @@ LOST_WRITE = "lost write"
 STALE_READ = "stale read"
 OUT_OF_BOUNDS = "key outside the bounds of a scan"
 RESURRECTED = "a deleted key came back"
-#: Other models had deletes in release 0.7.0. Their saved failures must keep matching, so only their label changes.
+#: With other models it is only a label, and does not enter the signatures of saved failures.
 _MODEL_NAMING_RESURRECTIONS = "etcd-register"
 #: The most severe first. A history with several anomalies is named after its most severe one.
 _BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, RESURRECTED, STALE_READ)

@@ -1,21 +1,18 @@
-r"""Count the outcomes of each kind of operation, and check that every kind succeeded at least once.
+r"""Count the outcomes of each kind of operation, and find the kinds that never succeeded.
 
-A history in which some kind of operation never succeeded proves little, even if it is valid. Its verdict here is
-``unknown``, which keeps the merged verdict from passing.
+A history in which some kind of operation never succeeded proves little, even if it is valid.
 
 >>> from splitbrain.checkers.history import History, Op
 >>> history = History.of([Op(0, 1, 0, "invoke", "read"), Op(1, 2, 0, "info", "read", error="timeout")])
->>> print(*check_stats(history).lines(), sep="\n")
-unknown: outcomes of operations, 1 operation
-  no read ever succeeded (0 ok, 0 fail, 1 info); errors of the clients: "timeout" (1 time); run for longer
+>>> print(explain_no_success(history, counts(history)))
+no read ever succeeded (0 ok, 0 fail, 1 info); errors of the clients: "timeout" (1 time); run for longer
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 
-from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict.error_counts import ErrorCounts
 
 #: Fewer attempts than this may all fail by chance.
@@ -41,25 +38,6 @@ def counts(history: History) -> dict[str, dict[str, int]]:
         }
         for f, outcomes in sorted(by_f.items())
     }
-
-
-def check_stats(history: History) -> Verdict:
-    """Return ``unknown`` if there are no operations, or some kind never succeeded; otherwise ``valid``.
-
-    Raises:
-        HistoryError: there are more completions than invocations.
-    """
-    by_f = counts(history)
-    if any(outcomes["info"] < 0 for outcomes in by_f.values()):
-        raise HistoryError(f"{history.source or 'history'}: there are more completions than invocations")
-    cause = explain_no_success(history, by_f)
-    return Verdict(
-        valid="unknown" if cause else "valid",
-        code="no-success",
-        checker="outcomes of operations",
-        operations=sum(sum(outcomes.values()) for outcomes in by_f.values()),
-        cause=cause or None,
-    )
 
 
 def never_succeeded(by_f: Mapping[str, Mapping[str, int]]) -> dict[str, int]:

@@ -68,11 +68,6 @@ def _provider_for(config: Config) -> Provider:
     return parts.of_name(config.system, "provider") or provider_of(config.cluster)
 
 
-def require(kind: str) -> None:
-    """Raise `ConfigError` for an unknown kind of cluster."""
-    cluster_kind(kind)
-
-
 def with_nodes(config: Config) -> Config:
     """Return the configuration with the names of its nodes, if the cluster chooses them."""
     return provider_of(config.cluster).with_nodes(config) if config.cluster_kind.names_nodes else config

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import FrameType
 from typing import Any, Literal
 
@@ -44,18 +44,8 @@ def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
             is_interrupted = True
             interrupt()
 
-    try:
-        previous = {
-            number: _set_handler(number, on_signal) for number in (signal.SIGINT, *_termination_signals())
-        }
-    except ValueError:  # not the main thread: a library user handles signals
+    with _handled((signal.SIGINT, *_termination_signals()), on_signal):
         yield
-        return
-    try:
-        yield
-    finally:
-        for number, handler in previous.items():
-            _set_handler(number, handler)
 
 
 @contextlib.contextmanager
@@ -135,18 +125,19 @@ def called_after(
         _set_handler(signum, previous)
 
 
-@contextlib.contextmanager
-def terminated_as_interrupted() -> Iterator[None]:
+def terminated_as_interrupted() -> contextlib.AbstractContextManager[None]:
     """Make SIGTERM and SIGHUP raise `KeyboardInterrupt`, so that a command cleans up as it does on Ctrl-C."""
+    return _handled(_termination_signals(), signal.default_int_handler)
+
+
+@contextlib.contextmanager
+def _handled(numbers: Iterable[int], handler: Callable[[int, Any], object]) -> Iterator[None]:
     try:
-        previous = {
-            number: _set_handler(number, signal.default_int_handler) for number in _termination_signals()
-        }
+        previous = {number: _set_handler(number, handler) for number in numbers}
     except ValueError:  # not the main thread: the caller handles signals
-        yield
-        return
+        previous = {}
     try:
         yield
     finally:
-        for number, handler in previous.items():
-            _set_handler(number, handler)
+        for number, previous_handler in previous.items():
+            _set_handler(number, previous_handler)

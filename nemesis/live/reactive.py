@@ -120,7 +120,7 @@ class Reactor:
         leader: returns the current leader.
         now_ms: returns the time since the start of the run.
         covered_sites: the code of a `nemesis.site_filter.SiteFilter`.
-        is_guided: whether the plan has guided triggers. If not, visits keep the names by which old plans replay.
+        is_guided: whether the plan has guided triggers. If not, visits keep the names by which such plans replay.
 
     Attributes:
         census: counts the visits of each site. From that it derives a visit's chance to trigger a fault.

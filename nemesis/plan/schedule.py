@@ -56,7 +56,6 @@ from splitbrain.nemesis.plan.events import allowed_values_hint as allowed_values
 from splitbrain.nemesis.plan.events import check_plan as check_plan
 from splitbrain.nemesis.plan.events import decode as decode
 from splitbrain.nemesis.plan.events import encode as encode
-from splitbrain.nemesis.plan.events import kind_in as kind_in
 from splitbrain.nemesis.plan.events import kind_of as kind_of
 from splitbrain.nemesis.plan.events import reactive_id as reactive_id
 from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN, WINDOW, Step

@@ -61,7 +61,7 @@ def defaults_of(options: Mapping[str, Option]) -> dict[str, Any]:
 
 
 class Workload(Protocol):
-    """The interface that every workload implements.
+    """The interface that every workload implements. The built-in ones inherit its defaults.
 
     Attributes:
         name: the value of `--workload`.
@@ -72,12 +72,13 @@ class Workload(Protocol):
 
     name: str
     summary: str
-    model: str
-    faults: tuple[str, ...]
+    model: str = ""
+    faults: tuple[str, ...] = ()
 
     @property
     def options(self) -> Mapping[str, Option]:
         """The options that a user may set, by name."""
+        return {}
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
@@ -85,4 +86,6 @@ class Workload(Protocol):
         """Return the operations in time order, and the final operations. `settings` has a value for every option."""
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Return the checkers to run in addition to the model."""
+        """Return the checkers to run in addition to the model. Without a model, the default is that of its own name."""
+        del settings
+        return () if self.model else (CheckerCall(self.name),)

@@ -20,13 +20,13 @@ from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
 from splitbrain.harness.definition.generators.threads import each_thread
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, own_key
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload, own_key
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.definition.workloads.register import RegisterWorkload
 from splitbrain.harness.seeds import Streams, below
 
 
-class LogWorkload:
+class LogWorkload(Workload):
     """Clients send messages to Kafka-like logs and poll them, singly or in transactions.
 
     Occasionally a process is assigned new logs. At the end each log is polled in full.
@@ -34,8 +34,6 @@ class LogWorkload:
 
     name = "log"
     summary = "clients send to and poll Kafka-like logs; finds lost, repeated, skipped and reordered messages"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "txn_length": Option(
             3, "maximum number of sends and polls in a transaction; 0 disables transactions", 0, 20
@@ -83,18 +81,12 @@ class LogWorkload:
         return ops, final_ops
 
 
-class LockWorkload:
+class LockWorkload(Workload):
     """Every worker repeatedly acquires and releases a lock. The history must be linearizable as a mutex."""
 
     name = "lock"
     summary = "clients acquire and release locks; finds locks that two clients hold at once"
     model = "mutex"
-    faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {}
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return ()
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
@@ -111,7 +103,7 @@ class LockWorkload:
         return planned(each_thread(forever(pair)), config, streams), []
 
 
-class LockSetWorkload:
+class LockSetWorkload(Workload):
     """Clients add to a set by read-modify-write, under a lock that is held by a lease.
 
     The lease may expire before its holder has finished. With `fencing`, the store rejects the former holder's write.
@@ -124,8 +116,6 @@ class LockSetWorkload:
         "clients add to a set by read-modify-write under a leased lock; finds elements that are lost "
         "when a client writes after its lease has ended"
     )
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "fencing": Option(default=True, help="whether writes are rejected once the lease has ended"),
         "ttl_ms": Option(
@@ -155,7 +145,7 @@ class LockSetWorkload:
         return ops, finals(keys.used, config)
 
 
-class LeaseWorkload:
+class LeaseWorkload(Workload):
     """Clients attach keys to leases and renew them. A key must exist for as long as its lease does.
 
     ``hold`` attaches a key to a new lease, ``renew`` extends the lease, ``drop`` revokes it, and ``look`` reads
@@ -167,8 +157,6 @@ class LeaseWorkload:
         "clients attach keys to leases; finds keys that vanish before their lease expires, or remain after the "
         "client revokes the lease"
     )
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {"ttl_ms": Option(1000, "how long a lease lasts, in ms", 100, 3_600_000)}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -208,13 +196,11 @@ WATCHED_DELETE_SHARE = 0.45  # of the updates; some find no key
 FROM_START_SHARE = 0.2  # of the watches
 
 
-class WatchWorkload:
+class WatchWorkload(Workload):
     """Clients write keys and watch them. Watches must deliver every change once, in order."""
 
     name = "watch"
     summary = "clients write keys and watch them; finds changes that a watch misses, repeats or reorders"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "wait_ms": Option(200, "how long a watch waits for a change, in ms", 0, 60_000),
         "delete": Option(
@@ -222,10 +208,6 @@ class WatchWorkload:
             help="delete keys, and also watch from the oldest revision; sweeps turn this on if the adapter can",
         ),
     }
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("watch"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams

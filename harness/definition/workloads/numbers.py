@@ -14,12 +14,12 @@ from typing import Any
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.seeds import Streams, below
 
 
-class BankWorkload:
+class BankWorkload(Workload):
     """Clients transfer money between accounts and read all balances. The total must never change.
 
     Each key is a separate bank, retired after `ops_per_key` operations. An account that was never written has its
@@ -28,8 +28,6 @@ class BankWorkload:
 
     name = "bank"
     summary = "clients transfer money and read all balances; finds partly applied transfers and lost updates"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "accounts": Option(5, "number of accounts in each bank", 2, 100),
         "balance": Option(10, "the initial balance of each account", 1, 1_000_000),
@@ -61,20 +59,14 @@ class BankWorkload:
         return ops, finals(keys.used, config)
 
 
-class CounterWorkload:
+class CounterWorkload(Workload):
     """Clients add to counters and read them. Each read must lie within the bounds that the additions allow."""
 
     name = "counter"
     summary = "clients add to counters and read them; finds increments that are lost or counted twice"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "negative": Option(default=False, help="whether clients also decrement the counters")
     }
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("counter"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
@@ -93,18 +85,11 @@ class CounterWorkload:
         return ops, finals(keys.used, config)
 
 
-class UniqueIdsWorkload:
+class UniqueIdsWorkload(Workload):
     """Clients request identifiers concurrently from `config.keys` sequences. No sequence may return a duplicate."""
 
     name = "unique-ids"
     summary = "concurrent requests for identifiers; finds duplicates"
-    model = ""
-    faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {}
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("unique-ids"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams

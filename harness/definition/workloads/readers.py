@@ -19,7 +19,7 @@ from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.seeds import Streams, below, pick
 
@@ -41,7 +41,7 @@ def _plan_reads_and_writes(
     return ops, finals(keys.used, config)
 
 
-class SessionWorkload:
+class SessionWorkload(Workload):
     """Clients append to lists and read them. Each process is a session, whose guarantees must hold."""
 
     name = "session"
@@ -49,8 +49,6 @@ class SessionWorkload:
         "clients append to and read single keys; finds clients that miss their own writes, or read older data "
         "than they read before"
     )
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "guarantees": Option("+".join(GUARANTEES), "the session guarantees to check, joined by +")
     }
@@ -66,13 +64,11 @@ class SessionWorkload:
         return _plan_reads_and_writes("append", 0.65, config, streams)
 
 
-class CausalWorkload:
+class CausalWorkload(Workload):
     """Clients read and write unique values on a few keys, so that they often observe each other's writes."""
 
     name = "causal"
     summary = "reads and writes of unique values; finds reads that miss a causally earlier write"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "convergence": Option(
             default=True, help="whether conflicting writes must be seen in the same order by all clients"
@@ -90,7 +86,7 @@ class CausalWorkload:
         return _plan_reads_and_writes("write", 0.65, config, streams)
 
 
-class CausalReverseWorkload:
+class CausalReverseWorkload(Workload):
     """Clients write the members of a group one by one, and read whole groups.
 
     A read that observes a write must also observe every write that completed before that write began.
@@ -98,13 +94,6 @@ class CausalReverseWorkload:
 
     name = "causal-reverse"
     summary = "clients write keys in sequence and read them all; finds a read that sees a write but not an earlier one"
-    model = ""
-    faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {}
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("causal-reverse"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
@@ -114,7 +103,7 @@ class CausalReverseWorkload:
         return _plan_reads_and_writes("write", 0.5, config, streams)
 
 
-class LongForkWorkload:
+class LongForkWorkload(Workload):
     """Clients write each member of a small group once, and read whole groups.
 
     Of any two reads of a group, one must observe all the writes that the other does.
@@ -122,13 +111,7 @@ class LongForkWorkload:
 
     name = "long-fork"
     summary = "clients write single keys and read groups of keys; finds two writes seen in opposite orders"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {"group": Option(4, "number of keys in each group", low=2, high=100)}
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("long-fork"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
@@ -158,18 +141,11 @@ class LongForkWorkload:
         return ops, finals(list(used), config)
 
 
-class G2Workload:
+class G2Workload(Workload):
     """Two inserts for each key, each conditional on the absence of the other's row. At most one may succeed."""
 
     name = "g2"
     summary = "two clients each insert a row unless the other's row exists; finds cases where both succeed"
-    model = ""
-    faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {}
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("g2"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
@@ -180,20 +156,14 @@ class G2Workload:
         return planned(pairs, config, streams), []
 
 
-class MultiRegisterWorkload:
+class MultiRegisterWorkload(Workload):
     """Transactions read or write several registers of one group. Each group must be linearizable."""
 
     name = "multi-register"
     summary = "reads and writes of several registers at once; finds transactions that are only partly visible"
-    model = ""
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "registers": Option(3, "number of registers that a transaction can access", 2, 20)
     }
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return (CheckerCall("multi-register"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams

@@ -26,10 +26,10 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import SCAN, CheckerCall
+from splitbrain.checkers.history import SCAN
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.workloads import deletes, early_keys
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals
 from splitbrain.harness.seeds import Streams, below, between, pick
 
@@ -37,13 +37,12 @@ VALUES = 20  # few enough that values repeat, and enough that a wrong value is r
 RECENT = 3  # a cas expects one of this many most recent values
 
 
-class RegisterWorkload:
+class RegisterWorkload(Workload):
     """Reads, writes and compare-and-sets, checked for linearizability."""
 
     name = "register"
     summary = "read, write and cas on several keys; finds lost writes, stale reads and split brain"
     model = "etcd-register"
-    faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "cas": Option(
             default=True, help="use compare-and-set operations; if false, use plain writes instead"
@@ -69,10 +68,6 @@ class RegisterWorkload:
             help="mostly read the key that was written last; sweeps of replicated servers turn this on",
         ),
     }
-
-    def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        del settings
-        return ()
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams

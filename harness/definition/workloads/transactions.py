@@ -16,7 +16,7 @@ from typing import Any
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.seeds import Streams, below
 
@@ -26,12 +26,10 @@ _OPTIONS: Mapping[str, Option] = {
 }
 
 
-class _Transactions:
+class _Transactions(Workload):
     """A workload of transactions whose write micro-operation is named `write`."""
 
     options = _OPTIONS
-    model = ""  # no linearizability check; the option "model" is the consistency model for the checker
-    faults: tuple[str, ...] = ()
 
     def __init__(self, name: str, write: str, checker: str, summary: str) -> None:
         self.name = name

@@ -22,7 +22,7 @@ NEVER_PACKED = frozenset({files.RESULTS, files.REPORT, files.STORY, files.PAGE})
 PACKED_SUFFIXES = (PACKED, ".zst", ".xz", ".bz2", ".png")  # files that are already compressed
 SIZE_MIN = 4096  # a smaller file already fits in one block of the file system
 GZIP_LEVEL = 6
-# The suffix of a cache that earlier releases wrote; it is deleted instead of compressed.
+# The suffix of a cache that nothing reads; it is deleted instead of compressed.
 _COLUMNS = ".columns"
 
 

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.plan import replication
-from splitbrain.harness.definition.plan.components import EVENTUAL_CHECKERS, Components
+from splitbrain.harness.definition.plan.components import EVENTUAL_CHECKERS
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.store.facts import RunRecord
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -20,18 +18,14 @@ CHECK = "agreement"
 VALUE_CHARS = 60
 
 
-def evaluate(run: FinishedRun) -> tuple[Check, ...]:
-    return check_agreement(run.ops, run.components, run.record)
-
-
 def unordered(result: Any) -> object:
     """Ignore the order of a list, which many queries leave open."""
     return sorted(json.dumps(item, sort_keys=True) for item in result) if isinstance(result, list) else result
 
 
-def check_agreement(ops: Sequence[Op], components: Components, record: RunRecord) -> tuple[Check, ...]:
+def evaluate(run: FinishedRun) -> tuple[Check, ...]:
     """Compare the last read of each key on each node. Return no check unless they differ."""
-    config = components.config
+    components, config, record = run.components, run.config, run.record
     if (
         record.settled_index is None
         or config.workload not in EVENTUAL_CHECKERS
@@ -42,7 +36,7 @@ def check_agreement(ops: Sequence[Op], components: Components, record: RunRecord
     if components.model is not None:
         return ()
     values: dict[Any, dict[str, Any]] = {}
-    for op in ops[record.settled_index :]:
+    for op in run.ops[record.settled_index :]:
         if (op.f, op.type) == ("read", "ok") and op.node is not None:
             values.setdefault(op.key, {})[op.node] = op.value
     differing = {key: groups for key, by_node in values.items() if len(groups := _groups(by_node)) > 1}

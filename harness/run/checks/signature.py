@@ -135,7 +135,7 @@ def describe(text: str) -> str:
     return outcome if anomaly == outcome else f"{outcome} ({anomaly})"
 
 
-def describe_and_quote(text: str, *, is_brief: bool = False) -> str:
+def describe_and_quote(text: str) -> str:
     """Describe a failure, and quote its signature for users who search for it or accept it.
 
     >>> for part in describe_and_quote("watch: gap (raft)").split("; "):
@@ -143,8 +143,6 @@ def describe_and_quote(text: str, *, is_brief: bool = False) -> str:
     watch check failed (gap: a watch missed changes)
     signature: "watch: gap (raft)" (failures are grouped by check, anomaly and system)
     """
-    if is_brief:
-        return f'{describe(text)}; signature: "{text}"'
     numbers = "# is any number; " if "#" in text else ""
     return (
         f'{describe(text)}; signature: "{text}" ({numbers}failures are grouped by check, anomaly and system)'

@@ -5,6 +5,7 @@ from __future__ import annotations
 from splitbrain.harness import clusters
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.cluster_kinds import cluster_kind
 from splitbrain.harness.definition.plan.components import Components, resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.plan.composition import kinds_in, parse
@@ -24,7 +25,7 @@ def validate_cluster_config(config: Config) -> Config:
             f"--with-log needs a linearizability model, and the workload {config.workload} has none; "
             "remove --with-log"
         )
-    clusters.require(config.cluster)
+    cluster_kind(config.cluster)  # rejects an unknown name
     _reject_untriggered_faults(components)
     return clusters.with_nodes(config)
 

@@ -97,15 +97,15 @@ def _is_engine_here() -> bool:
 def is_used(plan: Plan) -> bool:
     """Whether the nodes of this plan get FUSE disks, or on a virtual cluster their equivalent."""
     if plan.config.cluster_kind.is_traced:  # a virtual cluster
-        return any(need.startswith("disk") for need in _capabilities(plan))
+        return any(need.startswith("disk") for need in capabilities_of(plan))
     if plan.config.disk_backend != "auto":
         return plan.config.disk_backend == "fuse"
-    return any(need.startswith(PREFIXES) for need in _capabilities(plan)) and not why_unavailable(
+    return any(need.startswith(PREFIXES) for need in capabilities_of(plan)) and not why_unavailable(
         plan.config.cluster
     )
 
 
-def _capabilities(plan: Plan) -> set[str]:
+def capabilities_of(plan: Plan) -> set[str]:
     """Return the names (`nemesis.abilities`) of all that the plan's faults require of a cluster."""
     return {need for event in plan.faults for need in backends.needs(event.fault, plan.nodes)}
 
@@ -117,7 +117,7 @@ def why_unused(plan: Plan) -> str:
 
 def check(plan: Plan) -> None:
     """Raise `SetupError` if the user or a fault asks for FUSE disks, and the run cannot have them."""
-    if BEFORE_SYNC in _capabilities(plan) and not is_used(plan):
+    if BEFORE_SYNC in capabilities_of(plan) and not is_used(plan):
         raise SetupError(f"a power loss with before_sync needs a FUSE disk, but {why_unused(plan)}")
     if plan.config.disk_backend == "fuse" and (why := why_unavailable(plan.config.cluster)):
         raise SetupError(f"the disk backend is 'fuse', but {why}")

@@ -14,7 +14,6 @@ from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import clock, disk, power
 from splitbrain.nemesis.linux.shim import Writes
 from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, DiskRule
@@ -26,20 +25,16 @@ POWER_LOSS = "disk-lose-unsynced"
 SYNCED = "synced"  # the suffix of the file in which the disk shim records what was synced
 
 
-def _capabilities(plan: Plan) -> set[str]:
-    return {name for event in plan.faults for name in backends.needs(event.fault, plan.nodes)}
-
-
 def needed(plan: Plan) -> tuple[str, ...]:
     """Return the kinds of shim that the plan's faults need."""
-    capabilities = _capabilities(plan)
+    capabilities = fuse_disks.capabilities_of(plan)
     kinds = [kind for kind in KINDS if kind != "disk" or not fuse_disks.is_used(plan)]
     return tuple(kind for kind in kinds if any(name.startswith(PREFIXES[kind]) for name in capabilities))
 
 
 def loses_power(plan: Plan) -> bool:
     """Whether the plan has a power loss without a FUSE disk, so that the shim must record what was synced."""
-    return POWER_LOSS in _capabilities(plan) and not fuse_disks.is_used(plan)
+    return POWER_LOSS in fuse_disks.capabilities_of(plan) and not fuse_disks.is_used(plan)
 
 
 def file_of(node: str, kind: str) -> str:

@@ -23,7 +23,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.harness.definition.drivers.base import Outcome
-from splitbrain.harness.definition.drivers.raft.coordination import COORDINATION
+from splitbrain.harness.definition.drivers.raft.coordination import COORDINATION, read_list
 from splitbrain.harness.definition.drivers.raft.session import (
     Contract,
     Session,
@@ -85,12 +85,6 @@ TRANSACTIONS: Contract = {"txn": transact}
 
 
 # -- collections -----------------------------------------------------------------------------------------------
-
-
-async def read_list(session: Session, key: Any, _value: Any) -> Outcome:
-    """Read all elements; an absent list is empty."""
-    outcome = await session.ask(api.Get(key))
-    return with_value(outcome, outcome.value or []) if outcome.type == "ok" else outcome
 
 
 async def append_element(session: Session, key: Any, value: Any) -> Outcome:

@@ -82,8 +82,8 @@ async def _acquire_leased_lock(session: Session, lock: str) -> tuple[str, Outcom
         await asyncio.sleep(LOCK_RETRY_S)
 
 
-async def read_set(session: Session, key: Any, _value: Any) -> Outcome:
-    """Read all elements; an absent set is empty."""
+async def read_list(session: Session, key: Any, _value: Any) -> Outcome:
+    """Read all elements; an absent list or set is empty."""
     outcome = await session.ask(api.Get(key))
     return with_value(outcome, outcome.value or []) if outcome.type == "ok" else outcome
 
@@ -281,7 +281,7 @@ async def _send_all(session: Session, sends: list[tuple[Any, Any]]) -> Outcome:
 
 COORDINATION: Mapping[str, Contract] = {
     "lock": {"acquire": acquire, "release": release},
-    "lock-set": {"add": locked_add, "read": read_set},
+    "lock-set": {"add": locked_add, "read": read_list},
     "lease": {"hold": hold, "renew": renew, "drop": drop, "look": read_holder},
     "watch": {"write": write_watched, "delete": delete_watched, "watch": watch},
     "log": {"send": send, "poll": poll, "txn": log_txn, "assign": assign},

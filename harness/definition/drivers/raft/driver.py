@@ -282,7 +282,6 @@ class _Attempts:
 
     def __init__(self, nodes: tuple[str, ...], home: int) -> None:
         self._nodes = nodes
-        self._home = home
         self._next = home  # the position in the round-robin order, which a redirect does not change
         self._tried: list[str] = []
         self.node = nodes[home]

@@ -148,7 +148,7 @@ def test_the_simulator_needs_nothing_of_the_machine():
 
 def test_unknown_kinds_are_refused():
     with pytest.raises(ConfigError, match="unknown cluster 'cloud'; known: sim, local, docker"):
-        clusters.require("cloud")
+        clusters.provider_of("cloud")
 
 
 def test_what_the_machine_can_is_tried_again_only_where_something_changed(monkeypatch, tmp_path):
