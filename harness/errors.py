@@ -25,6 +25,9 @@ VALID_OF_JSON: dict[bool | str, Validity] = {shown: Validity(valid) for valid, s
 #: How a message names the type that an option needs.
 TYPE_NAMES: dict[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
 
+#: For a name that we do not know.
+IF_UPGRADED = "if an earlier version had it, `splitbrain docs changelog` has the upgrade step"
+
 
 class SplitbrainError(Exception):
     """The base class of errors that end a command with an error message instead of a verdict."""

@@ -50,7 +50,8 @@ def request_of(context: Context, shape: Shape) -> Entry:
         context.questions.ask(
             path,
             f'the {f} on {shape} has the field "{path}", which only a model with expiry checks: give such a model '
-            f"(docs/own-model.md#expiry), or {field_options([f'ignore={path}'])} if nothing expired",
+            f"(docs/own-model.md#expiry), or {field_options([f'ignore={path}'])} if nothing expired. In "
+            "Python, give `check` the file's path, so that it reads the file for your model",
         )
     has_value = any(row.get(role) not in UNSET for role in ("value", "argument"))
     if row.get("new") not in UNSET and f != "cas" and (has_value or f not in STORING):

@@ -94,8 +94,8 @@ def span_times(
                 f"the field is, as in --field result={second.path}"
             )
         raise HistoryError(
-            f"{where} has no call time; give each operation one, and leave its return time empty only if it never "
-            "returned"
+            f"{where} has no call time; give each operation one, in the same field as on the other lines, and leave "
+            "its return time empty only if it never returned"
         )
     if (
         second.role == "duration"

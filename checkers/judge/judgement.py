@@ -194,7 +194,8 @@ def why_unobserved(history: History, *, by_names: bool = True) -> str:
 
 def no_read_succeeded(f: str, errors: str = "") -> str:
     """Return the cause of the verdict ``unknown`` for a history whose reads have this name and never succeeded."""
-    return f"no {f} ever succeeded, so wrong values could go unnoticed{errors}; find out why they fail"
+    cause = f"no {f} succeeded once the updates had begun, so wrong values could go unnoticed"
+    return f"{cause}{errors}; find out why they fail"
 
 
 def _failed_read(history: History) -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from difflib import get_close_matches
 
+from splitbrain.harness.errors import IF_UPGRADED
+
 #: Our counterpart of each option of Jepsen and Maelstrom that we spell differently.
 COUNTERPARTS = {
     "--nemesis": "--fault",
@@ -66,4 +68,4 @@ def unrecognized(words: Sequence[str], flags: Collection[str], common_flags: Col
     for candidates in (common_flags, flags):
         for close in get_close_matches(spelled, candidates, n=1, cutoff=_SIMILARITY_MIN):
             return f"unknown option {typed}; did you mean {close}?"
-    return f"unknown option {typed}"
+    return f"unknown option {typed} ({IF_UPGRADED})"

@@ -81,6 +81,19 @@ def test_default_settings_catch_each_defect(run, tmp_path, defect):
     assert (tmp_path / "store/latest/nodes/n1").exists() == (defect != "none")
 
 
+def test_replay_and_shrink_share_the_machine(run, cli, tmp_path):
+    _, results = run("forgets", "--fault-plan", "kill.json", "--recovery", "0", "--time-limit", "2")
+    done = cli("replay", results["run_dir"], "--tries", "4", "--jobs", "3", "--json", cwd=tmp_path)
+    replayed = json.loads(done.stdout.splitlines()[-1])
+    assert (done.returncode, replayed["tries"]) == (1, 4), done.stderr
+    assert replayed["reproduced"] > 1
+    before = set((tmp_path / "store").iterdir())
+    done = cli("shrink", results["run_dir"], "--budget", "15", "--jobs", "3", "--json", cwd=tmp_path)
+    shrunk = json.loads(done.stdout.splitlines()[-1])
+    assert (done.returncode, shrunk["operations"] < results["ops"]) == (1, True), done.stderr
+    assert set((tmp_path / "store").iterdir()) - before == {tmp_path / shrunk["run_dir"]}
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("defect", ["forgets", "panics", "unreadable"])
 def test_each_kind_of_failure_is_replayed_and_shrunk(run, cli, tmp_path, defect):

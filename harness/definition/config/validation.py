@@ -27,7 +27,7 @@ from splitbrain.harness.definition.config.table import (
     SETTINGS,
     Setting,
 )
-from splitbrain.harness.errors import TYPE_NAMES, ConfigError
+from splitbrain.harness.errors import IF_UPGRADED, TYPE_NAMES, ConfigError
 
 T = TypeVar("T", Config, ScenarioConfig)
 
@@ -53,7 +53,8 @@ def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False)
         name = setting_in(str(error))
         if name is None or name not in struct.__struct_fields__:
             raise ConfigError(
-                f"{error}; known settings: {', '.join(struct.__struct_fields__)}", setting=name
+                f"{error} ({IF_UPGRADED}); known settings: {', '.join(struct.__struct_fields__)}",
+                setting=name,
             ) from None
     # A known setting has a value of the wrong type.
     row, value = SETTINGS[name], mask_value(name, values[name])

@@ -17,7 +17,7 @@ from splitbrain.harness.definition.drivers.contract import Node
 
 
 class SupportsDelete(Protocol):
-    """An adapter whose registers can be deleted; see docs/workloads.md."""
+    """An adapter whose registers can be deleted; see docs/adapters.md."""
 
     @abstractmethod
     def delete(self, db: Any, key: str, /) -> Any:
@@ -25,7 +25,7 @@ class SupportsDelete(Protocol):
 
 
 class SupportsScan(Protocol):
-    """An adapter whose registers can be listed; see docs/workloads.md."""
+    """An adapter whose registers can be listed; see docs/adapters.md."""
 
     @abstractmethod
     def scan(self, db: Any, prefix: str, /) -> Any:
@@ -33,7 +33,7 @@ class SupportsScan(Protocol):
 
 
 class SupportsWatchedDelete(Protocol):
-    """An adapter whose watches report deletes; see docs/workloads.md."""
+    """An adapter whose watches report deletes; see docs/adapters.md."""
 
     @abstractmethod
     def delete_watched(self, db: Any, key: str, /) -> Any:

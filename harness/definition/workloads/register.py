@@ -57,7 +57,7 @@ class RegisterWorkload(Workload):
         ),
         "read_before_delete": Option(
             default=False,
-            help="read a key on every node before it is deleted, or overwritten for early_keys",
+            help="read a key on every node before it is deleted or finally overwritten",
         ),
         "early_keys": Option(
             default=False,

@@ -22,7 +22,7 @@ SHORT = ("--time-limit", 3, "--rate", 20, "--seed", 1)
         ("check x --modle kv", "did you mean --model?"),
         ("store list --jsno", "did you mean --json?"),
         ("run seed 1", "unrecognized arguments: seed 1;"),
-        ("run --zzz", "unknown option --zzz; see"),
+        ("run --zzz", "unknown option --zzz (if an earlier version had it, `splitbrain docs changelog`"),
         ("run --nemesis partition", "here it is --fault;"),
         ("run --node-count 3", "here it is --nodes;"),
         ("sweep --test-count 3", "here it is --seeds;"),

@@ -185,7 +185,7 @@ def agree():
     seen = Counter()
 
     def compare(verdict, expected, seed):
-        is_vacuous = any(words in (verdict.cause or "") for words in ("ever succeeded", "nothing to check"))
+        is_vacuous = any(words in (verdict.cause or "") for words in ("succeeded", "nothing to check"))
         assert ("valid" if is_vacuous else verdict.valid) == expected, (seed, verdict.lines())
         assert "could not be built" not in str(verdict.evidence), seed
         seen[verdict.valid] += 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers import History, HistoryError, Model
@@ -19,6 +20,8 @@ from splitbrain.harness.store.facts import RunRecord
 
 if TYPE_CHECKING:
     from splitbrain.harness.addons.asyncio.scenario.context import Sim
+
+SET_MODEL = "set sim.model (docs/models.md)"
 
 
 def checks_of(sim: Sim, model: Model | None, record: RunRecord) -> Iterator[Check]:
@@ -41,9 +44,8 @@ def _check_without_model(sim: Sim) -> Check:
     except AmbiguousHistoryError as error:
         return Check("linearizable", "unknown", (in_terms_of_runs(str(error)),), code="ambiguous-history")
     except HistoryError as error:
-        lines = (
-            f"the recorded operations could not be checked: {error}",
-            "set sim.model; see docs/models.md",
-        )
+        lines = (f"the recorded operations could not be checked; {SET_MODEL}", str(error))
         return Check("linearizable", "unknown", lines, code="unsuitable-check")
-    return check_of_verdict(sim.ops, verdict.checker, verdict)
+    check = check_of_verdict(sim.ops, verdict.checker, verdict)
+    hint = f"the names of the operations chose this check; if they mean something else, {SET_MODEL}"
+    return replace(check, lines=(*check.lines, hint)) if check.valid == "invalid" else check

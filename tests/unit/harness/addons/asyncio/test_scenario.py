@@ -157,6 +157,18 @@ def test_no_model_passes_a_lost_write(model, valid):
     assert found.valid == valid
 
 
+def test_a_failure_under_a_model_that_nobody_set_says_how_to_set_one():
+    def scenario(sim):
+        async def test():
+            with sim.operation("read", "x") as operation:
+                operation.done(0)
+
+        return test
+
+    found = scenarios.run(scenario, 1)
+    assert (found.valid, any("set sim.model" in line for line in found.lines())) == ("invalid", True)
+
+
 def test_a_node_runs_a_program_as_it_is_started_in_production(tmp_path, monkeypatch):
     (tmp_path / "service_of_a_user.py").write_text(
         "import asyncio, signal, sys\n"
