@@ -604,3 +604,16 @@ def test_accepted_failures_take_turns_within_a_fifth_of_the_budget(project):
         assert any(note.startswith("1 accepted or fixed failure will be rerun") for note in result.notes)
         seen += [finding.name for finding in result.findings]
     assert set(seen) == project.accepted.keys()
+
+
+@pytest.mark.parametrize(("cluster", "end_s"), [("virtual", 160), ("local", 185)])
+def test_seeds_on_real_time_use_the_budget_that_no_failure_needs(project, cluster, end_s):
+    project.cluster, project.runs = cluster, 1000
+    assert project.night(budget="200s").seconds == end_s
+
+
+@pytest.mark.parametrize(("budget", "is_said"), [("5s", True), ("60s", False)])
+def test_a_night_says_at_its_start_that_its_budget_is_too_short(project, budget, is_said):
+    project.cluster, display = "local", Mock()
+    night.run(project._start(budget=budget), 1, 1, display)
+    assert any("more than the budget" in call.args[0] for call in display.announce.call_args_list) == is_said

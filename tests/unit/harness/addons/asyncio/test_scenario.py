@@ -166,7 +166,7 @@ def test_a_failure_under_a_model_that_nobody_set_says_how_to_set_one():
         return test
 
     found = scenarios.run(scenario, 1)
-    assert (found.valid, any("set sim.model" in line for line in found.lines())) == ("invalid", True)
+    assert (found.valid, any("set sim.model" in line for line in found.lines)) == ("invalid", True)
 
 
 def test_a_node_runs_a_program_as_it_is_started_in_production(tmp_path, monkeypatch):
