@@ -29,7 +29,7 @@ from splitbrain.checkers.compiled.lexer import (
 #: The last printable ASCII byte, and the longest cell whose bytes can be packed into one integer.
 _ASCII_MAX, _PACKED_BYTES_MAX = 126, 7
 #: The kinds of columns. In one whose cells are `COMPARED`, a decimal that ends in 0 goes to ``json_of``, since another
-#: text may be the same number. In one that is `BLANKED`, each cell that is not empty becomes 1.
+#: text may be the same number. In one that is `BLANKED`, each cell becomes 1, unless it is empty or special.
 COPIED, COMPARED, BLANKED = 0, 1, 2
 
 
@@ -155,7 +155,7 @@ class RowTranslator:
         if first == end:
             for n in range(len(self._null)):
                 self._put(self._null[n])
-        elif kind == BLANKED:
+        elif kind == BLANKED and not self._is_special(first, end):
             self._put(DIGIT_ZERO + 1)
         elif self._is_decimal(first, end, kind) or self._is_one_list(first, end):
             self._copy(first, end)
@@ -173,14 +173,18 @@ class RowTranslator:
 
     def _is_decimal(self, first: int, end: int, kind: int) -> bool:
         """Whether the cell is a JSON number without an exponent."""
-        first += 1 if self._cell[first] == MINUS else 0
+        is_negative = self._cell[first] == MINUS
+        first += 1 if is_negative else 0
         point = end
         for n in range(first, end):
             if self._cell[n] == POINT and point == end and first < n < end - 1:
                 point = n
             elif not DIGIT_ZERO <= self._cell[n] <= DIGIT_NINE:
                 return False
-        if kind == COMPARED and point < end - 2 and self._cell[end - 1] == DIGIT_ZERO:
+        may_equal_other_text = point < end - 2 or (
+            is_negative and self._cell[first] == DIGIT_ZERO
+        )  # 1.10, -0
+        if kind == COMPARED and self._cell[end - 1] == DIGIT_ZERO and may_equal_other_text:
             return False
         return first < end and (self._cell[first] != DIGIT_ZERO or point == first + 1)
 
@@ -201,15 +205,24 @@ class RowTranslator:
 
     def _is_plain_text(self, first: int, end: int) -> bool:
         """Whether the cell becomes a JSON string just by quoting: it needs no escapes and has no other meaning."""
-        packed, may_be_number = 0, self._cell[first] <= DIGIT_NINE
+        may_be_number = self._cell[first] <= DIGIT_NINE
         for n in range(first, end):
             byte = self._cell[n]
             if not SPACE <= byte <= _ASCII_MAX or byte in (QUOTE, BACKSLASH):
                 return False
             may_be_number = may_be_number and self._is_numeric[byte] == 1
-            packed = ((packed & ((1 << 48) - 1)) << 8) | byte
-        is_word = end - first <= _PACKED_BYTES_MAX and self._special_cells.find(0, packed) >= 0
-        return not (may_be_number or is_word or self._cell[first] in (OPEN_VECTOR, OPEN_MAP))
+        return not (
+            may_be_number or self._is_special(first, end) or self._cell[first] in (OPEN_VECTOR, OPEN_MAP)
+        )
+
+    def _is_special(self, first: int, end: int) -> bool:
+        """Whether the cell is one of the `words`."""
+        if end - first > _PACKED_BYTES_MAX:
+            return False
+        packed = 0
+        for n in range(first, end):
+            packed = (packed << 8) | self._cell[n]
+        return self._special_cells.find(0, packed) >= 0
 
 
 use_compiled(globals())

@@ -139,11 +139,11 @@ class ScanReads:
     def _pair(self) -> None:
         lines, ranges = self._lines, []
         for start, end in paired_places(self.history):
+            check_answer(self.history, lines[start], lines[end or start])
             if lines[start].f not in (SCAN, DELETE_RANGE):
                 self._own[hashable(lines[start].key)].append((start, end))
             elif lines[start].f == DELETE_RANGE or (end is not None and lines[end].type == "ok"):
                 ranges.append((start, end))
-                check_answer(self.history, lines[start], lines[end or start])
         if not ranges:
             return
         event = lines[ranges[0][0]]

@@ -50,6 +50,7 @@ def test_a_pair_of_features(case, seed, tmp_path):
     elif done.returncode != 0:
         assert done.returncode != 1, output
         earlier = Project(case, tmp_path / "earlier", release(RELEASE)).test(seed)
+        assert "Traceback" not in earlier.stderr, earlier.stderr
         assert earlier.returncode != 0, output
 
 

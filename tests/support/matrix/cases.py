@@ -85,7 +85,10 @@ NEEDS = {
 #: A deadline is at least ten seconds away, and is then tested once a second. Any machine would finish these runs first.
 MAIN = """
 import sys
-from splitbrain.harness.search.sweep import time_budget
+try:
+    from splitbrain.harness.search.sweep import time_budget
+except ImportError:  # an earlier release
+    from splitbrain.harness.campaign import time_budget
 from splitbrain.harness.run import deadline
 time_budget.QUICK_S = deadline.JUDGE_EVERY_S = 0.0
 from splitbrain.harness.cli import main

@@ -69,6 +69,12 @@ def test_a_scan_that_returns_no_map_is_rejected() -> None:
         check_linearizable(in_sequence(*WRITES, ("scan", "k", 3)), "kv")
 
 
+def test_a_read_that_ends_as_a_scan_is_rejected() -> None:
+    history = History.of([Op(0, 1, 0, "invoke", "read", "k"), Op(1, 2, 0, "info", "scan", "k")])
+    with pytest.raises(HistoryError, match="completes 'scan' but had invoked 'read'"):
+        check_linearizable(history, "kv")
+
+
 def test_all_keys_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     listed = {f"k{number}": number for number in range(100)}
     history = in_sequence(*[("write", *pair) for pair in listed.items()] * 5, ("scan", "k", listed))

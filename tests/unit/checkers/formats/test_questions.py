@@ -240,7 +240,7 @@ def table(*rows, end="\n"):
 
 @pytest.mark.usefixtures("_both_readers")
 @pytest.mark.parametrize(
-    ("first", "second"), [("1.1", "1.10"), ("0e12", "0e34"), ("7", "007"), ("1000", "1e3")]
+    ("first", "second"), [("1.1", "1.10"), ("0e12", "0e34"), ("7", "007"), ("1000", "1e3"), ("0", "-0")]
 )
 def test_cells_that_differ_and_are_the_same_number(first, second):
     values = (f"1,2,0,put,x,{first}", f"3,4,0,put,x,{second}", f"5,6,0,get,x,{first}")

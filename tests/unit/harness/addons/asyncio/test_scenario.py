@@ -162,6 +162,8 @@ def test_a_failure_under_a_model_that_nobody_set_says_how_to_set_one():
         async def test():
             with sim.operation("read", "x") as operation:
                 operation.done(0)
+            with sim.operation("write", "x", 2) as operation:
+                operation.done()
 
         return test
 
