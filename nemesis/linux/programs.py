@@ -44,6 +44,7 @@ SCRIPT_BYTES_MAX = 1 << 16
 # As the name of a program, this stands for the Docker image's entry point; `nemesis.linux.launcher` fills it in.
 ENTRY_POINT = "<entry point>"
 SECRETS_VARIABLE = "SPLITBRAIN_SECRETS"  # a JSON object; other users can read a command line, but not this
+MARK = "\0[^\0]*\0"  # the pattern of `mark_of`
 ADDRESSES_VARIABLE = "SPLITBRAIN_ADDRESSES"  # of all nodes, separated by commas
 #: The ends of the lines that say how a command of `prepare` has ended, once it has failed.
 RETRIES, HAS_RECOVERED = "has failed, and is tried again", "has now succeeded"
@@ -117,7 +118,7 @@ class Order:
         """Undo `concealed`, with the secrets in these environment variables."""
         spellings = _spellings(secrets_in(variables))
         return self.with_texts(
-            lambda text: re.sub("\0[^\0]*\0", lambda found: spellings.get(found[0], found[0]), text)
+            lambda text: re.sub(MARK, lambda found: spellings.get(found[0], found[0]), text)
         )
 
     def encode(self) -> str:
@@ -126,14 +127,19 @@ class Order:
 
 
 def secrets_in(variables: Mapping[str, str]) -> dict[str, object]:
-    """Return the secret options in a node's environment variables, by name."""
+    """Return the secrets in a node's environment variables, by name."""
     return dict(json.loads(variables.get(SECRETS_VARIABLE) or "{}"))
+
+
+def mark_of(name: str, spell: Callable[[str], str] = str) -> str:
+    """Return what stands for a secret in an order."""
+    return f"\0{spell.__name__} {name}\0"
 
 
 def _spellings(secrets: Mapping[str, object]) -> dict[str, str]:
     """Return the ways in which secrets are written, as they are and in a URL, each by the mark that stands for it."""
     return {
-        f"\0{spell.__name__} {name}\0": spell(str(secret))
+        mark_of(name, spell): spell(str(secret))
         for name, secret in secrets.items()
         for spell in (quote, quote_plus, str)
     }

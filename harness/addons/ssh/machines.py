@@ -74,12 +74,14 @@ class SshMachines(Machines):
         self._scratch = scratch.make(self.plan.config.cluster)
         site = self._site
         await site.open()
+        self._addresses = site.addresses
+        for node in self._names:
+            self._argv("python3", node, self._data)  # collects the secrets of its files and variables
         await site.install(self.shim_kinds, self.service.secret_variables())
         if not self.service.is_bundled:  # a bundled server is part of the code just installed
             await asyncio.gather(
                 *(site.pool.call(site.upload_programs, node, self.service.programs) for node in self._names)
             )
-        self._addresses = site.addresses
         for node in self._names:
             self.nodes[node].ahead_ns = await monotonic_ahead_ns(functools.partial(self._run_in_site, node))
         self.shims = ShimFiles(self._scratch, self._names)

@@ -8,11 +8,13 @@ with slashes to a fixed size, and an unset one is replaced by a placeholder of t
 from __future__ import annotations
 
 import dataclasses
+import functools
 import hashlib
+import json
 import os
 import site
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -81,6 +83,20 @@ def node_launch(argv: Sequence[str], view: FileView) -> NodeLaunch:
     return NodeLaunch(list(argv), variables | _FIXED_VARIABLES | {"HOME": str(DATA)}, order)
 
 
+def translated_secrets(variables: Mapping[str, str], view: FileView) -> dict[str, str]:
+    """Return a node's secret variables for its `view`. They may hold whole files of its order, which name paths."""
+    secrets = {
+        name: _translate_paths(view, text) if isinstance(text, str) else text
+        for name, text in programs.secrets_in(variables).items()
+    }
+    return {programs.SECRETS_VARIABLE: json.dumps(secrets)} if secrets else {}
+
+
+def _translate_paths(view: FileView, text: str) -> str:
+    view.reveal([text])
+    return view.translate(text)
+
+
 def needs_launcher(order: programs.Order, data: Path) -> bool:
     """Return whether a node with this real data directory needs more than the start of one program.
 
@@ -93,11 +109,7 @@ def needs_launcher(order: programs.Order, data: Path) -> bool:
 
 def _translate_order(order: programs.Order, view: FileView) -> programs.Order:
     """Return an order with its paths translated to those inside the node. The caller sets the PATH separately."""
-
-    def translate_paths(text: str) -> str:
-        view.reveal([text])
-        return view.translate(text)
-
+    translate_paths = functools.partial(_translate_paths, view)
     view.reveal([order.search_path()])
     return dataclasses.replace(
         order,

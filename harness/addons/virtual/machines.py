@@ -290,6 +290,7 @@ class VirtualMachines(Machines):
         view = self._file_view(node)
         argv, variables, order = environment.node_launch(self._argv(sys.executable, node, DATA), view)
         variables |= self.fuse.environment(DATA) | self._node_variables(node, DATA)
+        variables |= environment.translated_secrets(variables, view)
         if order is not None and not environment.needs_launcher(order, self._data_of(node)):
             order = order.revealed(variables)
             programs.remove_empty_files(view.real_path(DATA / name) for name in order.remove_if_empty)
@@ -319,8 +320,10 @@ class VirtualMachines(Machines):
     def _command_beside(self, node: str, arguments: Sequence[str], timeout_s: float) -> Command:
         """Return a command that runs next to a node's server, with the same user, directory and variables."""
         argv = command_as_node(self._argv(sys.executable, node, DATA), arguments, timeout_s)
-        launch = environment.node_launch(argv, self._file_view(node))
-        return Command(launch.argv, launch.variables | self.service.secret_variables(), str(DATA))
+        view = self._file_view(node)
+        launch = environment.node_launch(argv, view)
+        secrets = environment.translated_secrets(self.service.secret_variables(), view)
+        return Command(launch.argv, launch.variables | secrets, str(DATA))
 
     async def read_assertions(self, node: str) -> bytes | None:
         return read_local_assertions(self._views[node].real_path(self._assertion_files[node]))

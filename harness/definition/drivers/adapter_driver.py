@@ -25,9 +25,11 @@ import shutil
 import sys
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.definition.config.credentials.detection import is_secret
 from splitbrain.harness.definition.config.credentials.masking import known, mask
 from splitbrain.harness.definition.config.obstacles import Obstacle
 from splitbrain.harness.definition.config.table import SETTINGS
@@ -56,7 +58,15 @@ from splitbrain.harness.definition.drivers.options import (
 from splitbrain.harness.definition.drivers.transport import Transport
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
-from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order, executables_of, is_library
+from splitbrain.nemesis.linux.programs import (
+    ENTRY_POINT,
+    MARK,
+    SECRETS_VARIABLE,
+    Order,
+    executables_of,
+    is_library,
+    mark_of,
+)
 
 #: On another machine, the programs are copied to this directory, which is beside the node's data directory.
 PROGRAMS = "programs"
@@ -79,6 +89,7 @@ class ExternalService(Service):
     ) -> None:
         self.system = system
         self.place, self.secrets = place, secrets or {}
+        self._secret_texts: dict[str, str] = {}  # see `_without_secrets`
         self.name = system.name
         self.binaries, self.image = binaries, image
         # A user who supplies the programs, in a directory or an image, needs nothing installed.
@@ -160,7 +171,32 @@ class ExternalService(Service):
         for command in () if self.image else (*order.prepare, *order.commands):
             # Our interpreter may not exist on the node.
             command[:] = [python if word == sys.executable else word for word in command]
-        return [python, "-m", "splitbrain.nemesis.linux.programs", order.concealed(self.secrets).encode()]
+        return [
+            python,
+            "-m",
+            "splitbrain.nemesis.linux.programs",
+            self._without_secrets(order, node).encode(),
+        ]
+
+    def _without_secrets(self, order: Order, node: str) -> Order:
+        """Conceal the secret options, and then each whole file or variable that holds another secret."""
+        public = order.concealed(self.secrets)
+        public = replace(public, files=dict(public.files), environment=dict(public.environment))
+        for kind, texts, originals in (
+            ("file", public.files, order.files),
+            ("variable", public.environment, order.environment),
+        ):
+            for name, text in texts.items():
+                rest = re.sub(MARK, "", str(text))
+                if is_secret(name, rest) or mask(rest) != rest or "PRIVATE KEY-----" in rest:
+                    self._secret_texts[f"{node} {kind} {name}"] = originals[name]
+                    texts[name] = mark_of(f"{node} {kind} {name}")
+        return public
+
+    def secret_variables(self) -> dict[str, str]:
+        """Add the files and variables that `argv` has concealed. So call that first, for each node."""
+        secrets = {**self.secrets, **self._secret_texts}
+        return {SECRETS_VARIABLE: json.dumps(secrets)} if secrets else {}
 
     def order(self, node: Node, *, first_path: str | None = None, is_wiped: bool = False) -> Order:
         """Ask the system for a node's commands and files; raise `ConfigError` if that fails.

@@ -45,7 +45,8 @@ def load_adapter(place: str, read_secrets: Callable[[], Mapping[str, Any]] = dic
     """
     spec: list[Any] = json.loads(place) if place.startswith("[") else [place, {}]
     name, options, *secret_names = spec
-    secrets = read_secrets() if secret_names else {}
+    given = read_secrets() if secret_names else {}
+    secrets = {option: value for option, value in given.items() if option in secret_names}
     for secret in secrets.values():
         register(secret)
     system = with_options(system_at(name), options | secrets)

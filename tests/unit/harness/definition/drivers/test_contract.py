@@ -4,6 +4,7 @@ import asyncio
 import io
 import json
 import time
+from pathlib import Path
 
 import pytest
 
@@ -14,6 +15,7 @@ from splitbrain.harness.definition.drivers.adapter_driver import ExternalClient,
 from splitbrain.harness.definition.drivers.base import ClientOptions
 from splitbrain.harness.definition.drivers.contract import Node
 from splitbrain.harness.definition.drivers.serving import Server
+from splitbrain.nemesis.linux.programs import order_of
 
 
 class Broken(Exception):
@@ -411,3 +413,27 @@ def test_the_clients_keep_to_one_core_only_under_a_high_load(monkeypatch, reques
     monkeypatch.setattr(serving, "keep_to_one_core", lambda: calls.append(None))
     asyncio.run(main())
     assert len(calls) == moves
+
+
+def test_no_secret_of_a_file_or_variable_is_on_a_command_line():
+    class Db(Store):
+        environment = {"DB_PASSWORD": "hunter2", "MODE": "plain"}  # noqa: RUF012
+
+        def start(self, node):
+            return ["sh"]
+
+        def files(self, node):
+            return {
+                "db.conf": f"name={node.name}\npassword=hunter3\n",
+                "key": "-----BEGIN PRIVATE KEY-----hunter4",
+            }
+
+    service, addresses = ExternalService(Db(), "x"), {"n1": "10.0.0.1", "n2": "10.0.0.2"}
+    orders = [
+        order_of(service.argv("python3", node, addresses, Path("/data"), None)[-1]) for node in addresses
+    ]
+    assert ("hunter" in repr(orders), orders[0].environment["MODE"]) == (False, "plain")
+    for node, order in zip(addresses, orders, strict=True):
+        revealed = order.revealed(service.secret_variables())
+        assert revealed.environment == Db.environment
+        assert revealed.files["db.conf"] == f"name={node}\npassword=hunter3\n"
