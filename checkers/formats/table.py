@@ -50,6 +50,22 @@ def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> It
         raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None
 
 
+def spaces_in_quotes(text: str, separator: str) -> Iterator[tuple[int, int, str]]:
+    r"""Yield the row, the column and the text of each quoted cell that begins or ends with white space.
+
+    >>> list(spaces_in_quotes('a ,"b" \nc," d"', ","))
+    [(2, 1, ' d')]
+    """
+    ends = rf"{re.escape(separator)}\r\n"
+    if not re.search(rf'"(?:(?<![^{ends}]")\s|(?<=\s")[ ]*(?![^{ends}]))', text):  # most tables have none
+        return
+    row, column = 1, 0
+    for cell in re.finditer(rf'(?:"([^"]*(?:""[^"]*)*)")?[^{ends}]*(\r\n|[{ends}]|\Z)', text):
+        if cell[1] and cell[1] != cell[1].strip():
+            yield row, column, cell[1].replace('""', '"')
+        row, column = (row, column + 1) if cell[2] == separator else (row + 1, 0)
+
+
 def ends_in_cut_row(text: str, rows: Sequence[Sequence[str]]) -> bool:
     """Whether a table ends inside a row; a missing newline alone is no sign of that. `rows` begin with the header."""
     if text.endswith("\n") or len(rows) < 2:
@@ -120,6 +136,7 @@ class JsonRows:
         self.odd_numbers: Counter[bytes] = Counter()
         self._cached = lru_cache(1 << 10)(self._parse)
         self._file, self._rest = file, b""
+        self._separator, self._compared = separator, {n for n, kind in enumerate(kinds) if kind == COMPARED}
         self.has_null_words = False
         #: The signs of digit grouping that have not occurred yet; None if commas separate the cells.
         self._unseen_signs = None if separator == "," else [rb",\d", rb"\.\d{3}\b"]
@@ -154,7 +171,13 @@ class JsonRows:
                 if not self._unseen_signs:
                     raise ValueError("a point may separate thousands")
             # `translate` returns the number of bytes that it consumed; an incomplete row waits for the next chunk.
-            self._rest = data[self._translator.translate(data) :]
+            end = self._translator.translate(data)
+            self._rest = data[end:]
+            spaced = (
+                spaces_in_quotes(data[:end].decode(errors="replace"), self._separator) if b'"' in data else ()
+            )
+            if any(column in self._compared for _, column, _ in spaced):
+                raise ValueError("the translator drops spaces inside quotes")
             # At the end of the file, nothing may be left over.
             if len(self._rest) > (LINE_BYTES_MAX if chunk else 0):
                 raise ValueError("a row does not end")

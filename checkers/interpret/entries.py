@@ -22,7 +22,7 @@ from splitbrain.checkers.interpret.layout import Cells, Layout, Row
 from splitbrain.checkers.interpret.outcomes import Outcomes
 from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.requests import CONDITION_ROLES, recorded_request, request_of
-from splitbrain.checkers.interpret.responses import Responses
+from splitbrain.checkers.interpret.responses import Responses, ask_about_maps
 from splitbrain.checkers.interpret.shorthands import Shorthands
 from splitbrain.checkers.interpret.words import OPERATIONS, event_type, is_creating, is_nemesis
 
@@ -81,12 +81,13 @@ class Entries:
         context = Context(
             layout=layout,
             mapping=mapping,
-            habits=Habits(self.shapes, is_whole=layout.is_whole, is_table=is_table),
+            habits=Habits(self.shapes, self._records, is_whole=layout.is_whole, is_table=is_table),
             shorthands=self._shorthands,
             questions=self._questions,
             is_jepsen=self._is_jepsen,
             is_table=is_table,
         )
+        ask_about_maps(context, self.shapes, self._records.shapes)
         completions = ((shape.f, shape.cells) for shape in self.shapes if shape.type != "invoke")
         responses = Responses(context, Outcomes(layout, mapping, self._questions, completions))
         request = request_of if self._is_built_in else recorded_request

@@ -10,7 +10,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Sequence
 from typing import Any
 
 import msgspec
@@ -20,6 +20,7 @@ from splitbrain.checkers.history import READS, WRITES, OpType
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.interpret.layout import Cells, Row
 from splitbrain.checkers.interpret.names import word
+from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.words import is_observing, is_outcome_word
 
 
@@ -76,6 +77,11 @@ def stored_value(row: Row) -> Any:
     return next((value for value in values if not is_padding(value)), values[-1] if values else None)
 
 
+def _has_map(shape: Shape) -> bool:
+    """Whether the result of a record is a map that was taken for a response."""
+    return shape.row.get("result") == {} or any(path.startswith("result.") for path in shape.cells)
+
+
 class Habits:
     """The habits of one file. In a table, an empty cell is no field.
 
@@ -88,7 +94,7 @@ class Habits:
         finding: those whose flag ``found`` is ever true.
     """
 
-    def __init__(self, shapes: Iterable[Shape], *, is_whole: bool, is_table: bool) -> None:
+    def __init__(self, shapes: Sequence[Shape], records: Records, *, is_whole: bool, is_table: bool) -> None:
         self.fs: set[str] = set()
         self.written: set[Hashable] = set()
         self.with_results: set[str] = set()
@@ -109,6 +115,7 @@ class Habits:
                 if response is True or (is_outcome_word(response) and word(response) == "ok"):
                     self.acknowledging.add(shape.f)
         self.pads_writes &= self.reporting.isdisjoint(WRITES)
+        self._add_swapped(shapes, records)
 
     @property
     def stores_padding(self) -> bool:
@@ -119,6 +126,23 @@ class Habits:
         self.stores_maps |= isinstance(value, dict)
         if value is False or is_padding(value) or is_outcome_word(value):
             self.written.add(hashable(value))
+
+    def _add_swapped(self, shapes: Sequence[Shape], records: Records) -> None:
+        """Add the words and maps that a cas ``[old, new]`` stores, if a result could be one. No shape shows them."""
+        pairs = [stored_value(shape.row) if shape.f == "cas" else None for shape in shapes]
+        has_candidate = any(
+            is_outcome_word(shape.row.get("result")) or (is_observing(shape.f) and _has_map(shape))
+            for shape in shapes
+        )
+        if has_candidate and any(isinstance(pair, list | tuple) for pair in pairs):
+            for pair in records.values(pairs):
+                if (
+                    isinstance(pair, list | tuple)
+                    and pair
+                    and isinstance(pair[-1], str | dict)
+                    and pair[-1] != ""
+                ):
+                    self._add_stored(pair[-1])
 
     def _add_response(self, f: str, row: Row, *, is_table: bool) -> None:
         result = row.get("result")

@@ -14,7 +14,10 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.history import READS, Op, is_transaction
+from splitbrain.checkers.history.scans import SCAN_NAMES
+from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS
 from splitbrain.checkers.history.values import same
+from splitbrain.checkers.interpret.words import INCREMENTS, LOCKING, OBSERVING
 
 #: The note on a history whose keys were split off its values.
 KEYED = (
@@ -22,7 +25,8 @@ KEYED = (
 )
 #: The word of the assumption that leaves pairs unsplit.
 PAIRS = "pairs"
-_WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
+#: The operations whose argument cannot be a pair. That of a scan may be its bounds.
+_WITHOUT_PAIR = (OBSERVING - SCAN_NAMES) | LOCKING | INCREMENTS | {FINAL_READ}
 
 
 def by_key(lines: Sequence[Op]) -> list[Op] | None:
@@ -55,7 +59,13 @@ def _must_be_keyed(op: Op) -> bool | None:
         return True if value[1] is None else None
     if op.f == "cas":
         return True if _is_list(value[1], 2) else None
-    return op.f in _WITHOUT_ARGUMENT and value[1] is None
+    return has_only_a_key(op)
+
+
+def has_only_a_key(op: Op) -> bool:
+    """Whether an invocation has the value ``[key, null]``, which cannot be its argument."""
+    takes_no_pair = op.f in _WITHOUT_PAIR or SPELLINGS.get(op.f) in OBSERVING
+    return takes_no_pair and _is_list(op.value, 2) and op.value[1] is None
 
 
 def _is_list(value: Any, size: int) -> bool:

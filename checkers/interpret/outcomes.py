@@ -8,6 +8,7 @@
     get, error: "E17"                    a question, since that may mean an absent key
     put, error: "duplicate key"          a question, since that may mean a rejection
     put, ok: false                       a question, since it may have timed out
+    put, status: 200, error: "E17"       a question, since they contradict each other
 
 Go's ``omitempty`` leaves out false. So a flag that is missing is false, if other such operations have it.
 """
@@ -24,7 +25,7 @@ from splitbrain.checkers.history.synonyms import CONTROLS, LOOKUPS
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.layout import Cells, Layout
 from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
-from splitbrain.checkers.interpret.names import role_of, spelling, word
+from splitbrain.checkers.interpret.names import role_of, spelling, word, words_of
 from splitbrain.checkers.interpret.options import MEANINGS, FieldMapping, Source
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.words import (
@@ -44,11 +45,15 @@ _VAGUE_WORDS = frozenset({"false", "null", "failed", "failure", "error", "except
 _PRECEDENCE = ("info", "absent", "mismatch", "fail", _UNSURE, "ok")
 _FLAGS = {"1": True, "true": True, "0": False, "false": False}
 _NO_ERROR: tuple[Any, ...] = (None, "", 0, {}, [])
+#: What programs print in place of an error, as `word` spells it.
+_NO_ERROR_WORDS = frozenset(
+    {"<nil>", "%!s(<nil>)", "nil", "null", "none", "no_error", "noerror", "false", "0", "_", "n/a"}
+)
 
 
 def error_text(error: Any) -> str | None:
     """Return the text of an error; None for a value that says that there was none, such as 0 or ``OK``."""
-    if error in _NO_ERROR or outcome_of(error) == "ok":
+    if error in _NO_ERROR or word(error) in _NO_ERROR_WORDS or outcome_of(error) == "ok":
         return None
     return str(error).removeprefix(":")
 
@@ -99,16 +104,26 @@ class Outcomes:
         `result_word` is its result, if that is a word for an outcome.
         """
         stated = {}  # by outcome, the field that states it and its value there
+        success = None  # the field that says so outright, unlike a false "timed_out"
         for source in self._layout.sources("outcome"):
             if (found := self._stated(source, f, cells, where)) is not None:
                 stated[found[0]] = source.path, found[1]
-        if result_word is not None:
+                success = source.path if found[0] == "ok" and found[1] else success
+        if result_word is not None and all(cell != result_word for _, cell in stated.values()):
             path = self._layout.path("result")
             stated.setdefault(_meaning(Source("outcome", path, {}), result_word) or "ok", (path, result_word))
         outcome = min(stated, key=_PRECEDENCE.index, default=None)
 
+        if outcome == "info":
+            self._ask_about_unknown(f, *stated[outcome], cells, success, where)
         if error is not None and outcome in (None, "ok", _UNSURE):
-            return self._by_error(f, error, stated.get(_UNSURE), where)
+            by_error = self._by_error(f, error, stated.get(_UNSURE), where)
+            if (by_error, outcome) == ("info", "ok") and success and not self._layout.is_declared("error"):
+                path = self._layout.path("error")
+                self._ask_about_doubt(
+                    f'the {f} on {where} succeeded by its field "{success}"', path, f"error={path}"
+                )
+            return by_error
         is_false_flag = outcome in ("fail", "mismatch") and stated[outcome][1] is False
         # A flag is false after a timeout too.
         if is_false_flag and error is not None and (outcome == "mismatch" or rules_out("mismatch", error)):
@@ -177,6 +192,31 @@ class Outcomes:
         elif failure is not None and outcome_of(failure[1]) != "info":
             self._ask_about_failure(f, *failure, where)
         return "info"
+
+    def _ask_about_unknown(
+        self, f: str, path: str, cell: Any, cells: Cells, success: str | None, where: object
+    ) -> None:
+        """Ask if the field that makes an outcome unknown may be a time limit, or contradicts the field `success`."""
+        if path in self._mapping.paths or not self._questions.is_new(f"{path}={word(cell)}"):
+            return
+        may_be_limit = spelling(path) == "timeout" and word(cells.get(path)) == "1"
+        if may_be_limit or success is not None:
+            words = {word(cell): "info", **words_of(path)}
+            self._ask_about_doubt(
+                f"the {f} on {where} "
+                + ("may have a time limit" if may_be_limit else f'succeeded by its field "{success}"'),
+                path,
+                f"outcome={path}:{','.join(map('='.join, words.items()))}",
+            )
+
+    def _ask_about_doubt(self, observation: str, path: str, declaration: str) -> None:
+        """Ask before a field makes an outcome unknown, against this observation."""
+        self._questions.ask(
+            path,
+            f'{observation}, but its field "{path}" would make its outcome unknown: give '
+            f"{field_options([declaration])} if it is unknown, or {field_options([f'ignore={path}'])} if that field "
+            "does not say how operations ended",
+        )
 
     def _ask_about_failure(self, f: str, path: str, cell: Any, where: object) -> None:
         if not self._questions.is_new(path):

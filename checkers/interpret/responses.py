@@ -3,6 +3,7 @@
     record                                      for a built-in model
     get, result: 7                              ok, 7
     get, found: false                           ok, null
+    get, result: "timeout"                      a question, unless that word is written
     put, value: 1, result: "timeout"            info
     put, value: 1, result: ""                   ok; the completion repeats the argument, as in Jepsen
     delete, error: "not found"                  ok, false
@@ -14,16 +15,20 @@ A user's model gets the result of the record, or its value if no such operation 
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.checkers.history import READS, WRITES
+from splitbrain.checkers.history.assumptions import field_options
 from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, LOOKUPS, REMOVALS
 from splitbrain.checkers.history.values import FALSE, freeze, same, show
 from splitbrain.checkers.interpret.context import Context
 from splitbrain.checkers.interpret.habits import Entry, Shape, is_padding, response_of
-from splitbrain.checkers.interpret.names import word
+from splitbrain.checkers.interpret.names import ANNOTATION, RESPONSES, field_of, role_of, word
 from splitbrain.checkers.interpret.outcomes import Outcomes, error_text
+from splitbrain.checkers.interpret.records import Record
 from splitbrain.checkers.interpret.requests import VERSIONED_PUT
 from splitbrain.checkers.interpret.words import (
     CONDITIONAL,
@@ -70,6 +75,8 @@ class Responses:
                 entry.error, error = error, None
             elif outcome_of(error) != "absent":
                 self._context.ask_about(shape, "error", "error", "an error that makes the outcome unknown")
+        if result_word is not None and is_observing(entry.f):
+            self._ask_about_word(shape, result_word, error)
         outcome = self._outcomes.of(entry.f, shape.cells, error, result_word, shape)
         entry.result = self._result(entry, shape, None if result_word else row.get("result"))
         if outcome in (None, "ok"):
@@ -88,7 +95,12 @@ class Responses:
     def _word_of_result(self, shape: Shape) -> str | None:
         """Return the result if it is a word for an outcome, and no value."""
         result = shape.row.get("result")
-        if not is_outcome_word(result) or result in self._habits.written or "result" in self._declared:
+        if not is_outcome_word(result):
+            return None
+        if is_observing(shape.f) and self._is_declared_outcome(shape, result):
+            return result
+        is_sentinel = shape.f in LOOKUPS and result in self._context.mapping.sentinels
+        if is_sentinel or result in self._habits.written or "result" in self._declared:
             return None
         if not self._is_built_in:
             return result if self._context.shorthands.allow(f"the result {result} as an outcome") else None
@@ -98,6 +110,30 @@ class Responses:
         return (
             result if shape.f in OPERATIONS or is_observing(shape.f) or outcome_of(result) == "info" else None
         )
+
+    def _is_declared_outcome(self, shape: Shape, result: Any) -> bool:
+        """Whether an option makes this word an outcome, or the whole field, if such reads have no data there."""
+        return any(
+            word(result) in source.words if source.words else shape.f not in self._habits.reporting
+            for source in self._layout.sources("outcome")
+            if role_of(source.path) == "result" and shape.cells.get(source.path) == result
+        )
+
+    def _ask_about_word(self, shape: Shape, result: str, error: str | None) -> None:
+        """Ask whether a read has returned this word as data, unless its record or an option settles that."""
+        meaning, value = outcome_of(result), shape.row.get("value")
+        has_value = not (value is None or is_padding(value) or _is_key_alone(value) or shape.f in SCAN_NAMES)
+        if meaning == "absent" or (meaning == "ok" and has_value) or self._is_declared_outcome(shape, result):
+            return
+        if self._outcomes.of(shape.f, shape.cells, error, None, shape) in (None, "ok"):
+            paths = [source.path for source in self._layout.sources("result")]
+            path = next((path for path in paths if shape.cells.get(path) == result), paths[0])
+            self._context.questions.ask(
+                f"{path}={word(result)}",
+                f"the {shape.f} on {shape} returns {show(result, 50)}, which no operation writes: give "
+                f"{field_options([f'result={path}'])} if that is a value, or "
+                f"{field_options([f'outcome={path}:{word(result)}={meaning}'])} if it says how the {shape.f} ended",
+            )
 
     def _result(self, entry: Entry, shape: Shape, result: Any) -> Any:
         """Return the value of a successful completion. `result` is from the field for results."""
@@ -129,12 +165,13 @@ class Responses:
         return entry.argument if is_echo and "previous_values" not in self._context.mapping.ignored else value
 
     def _result_of_query(self, entry: Entry, shape: Shape, result: Any) -> Any:
-        value, has_field = shape.row.get("value"), "result" in shape.row
+        value: Any = shape.row.get("value")
+        has_field = "result" in shape.row
         if entry.f in SCAN_NAMES and has_field and (self._layout.is_whole or result is not None):
             return result  # the value may hold its bounds
         if result is None:
             return None if has_field and is_padding(value) and shape.f in self._habits.with_results else value
-        if isinstance(value, list) and len(value) == 2 and value[1] is None:  # Jepsen's [key, null]
+        if _is_key_alone(value):
             return [value[0], result]
         if value is not None and not is_padding(value) and not same(value, result):
             self._context.ask_about(
@@ -229,6 +266,46 @@ class Responses:
             entry.type, entry.error = "fail", error
         else:
             entry.type, entry.error = "info", error or (None if outcome == "info" else outcome)
+
+
+def _is_key_alone(value: Any) -> bool:
+    """Whether a value is Jepsen's ``[key, null]``."""
+    return isinstance(value, list) and len(value) == 2 and value[1] is None
+
+
+def ask_about_maps(context: Context, shapes: Sequence[Shape], records: Sequence[Record]) -> None:
+    """Ask if a map that a read returns was taken for a response, and may be data whose keys are named like fields.
+
+    It is a response if such reads have their data in it or beside it, and never return a map as a whole.
+    """
+    settled = {"output", *(path.partition(".")[0] for path in context.mapping.paths)}
+    split: dict[tuple[str, str], list[Shape]] = defaultdict(list)  # by operation and field
+    whole = set()
+    for shape, record in zip(shapes, records, strict=True):
+        for name, value in record.items() if is_observing(shape.f) else ():
+            if value and isinstance(value, dict) and (group := field_of(name)) in RESPONSES:
+                if group in shape.cells:
+                    whole.add((shape.f, group))
+                elif group not in settled:
+                    split[shape.f, group].append(shape)
+    for (f, group), found in split.items():
+        may_be_data = (f, group) in whole or (group == "result" and context.habits.stores_maps)
+        if not may_be_data and any(map(_has_data, found)):
+            continue
+        for path in found[0].cells:
+            if path.startswith(f"{group}.") and (role := role_of(path)) not in (None, ANNOTATION):
+                context.questions.ask(
+                    group,
+                    f'the field "{group}" of the {f} on {found[0]} may be data, or a response: give '
+                    f"{field_options([f'result={group}'])} if the whole map is what the {f} returned, or "
+                    f"{field_options([f'{role}={path}'])} if it is a response",
+                )
+
+
+def _has_data(shape: Shape) -> bool:
+    if shape.f in SCAN_NAMES:
+        return isinstance(shape.row.get("result"), list | dict)
+    return shape.row.get("result") is not None or shape.row.get("value") is not None
 
 
 def _answer_versioned_put(entry: Entry, outcome: str) -> bool:

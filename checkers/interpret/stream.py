@@ -19,6 +19,7 @@ from splitbrain.checkers.history.assumptions import Assumption, field_options, o
 from splitbrain.checkers.history.values import number as parse_number
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.clients import may_be_client, process_of
+from splitbrain.checkers.interpret.keyed_values import has_only_a_key
 from splitbrain.checkers.interpret.layout import FIELDS_MAX, Cells, Layout, cells_of
 from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, is_parameter, role_of, word
 from splitbrain.checkers.interpret.options import FieldMapping
@@ -90,7 +91,8 @@ class LineReader:
             if op.process not in self._numbers and not is_client:
                 return op, has_time
             op = replace(op, process=self._numbers.setdefault(op.process, -1 - len(self._numbers)))
-        if op.type == "invoke" and op.f in READS and op.key is None and isinstance(op.value, list):
+        may_have_key = op.type == "invoke" and op.key is None and isinstance(op.value, list)
+        if may_have_key and (op.f in READS or has_only_a_key(op)):
             raise HistoryError(
                 f"{self.source}: line {number} has a [key, value] pair as its value: put the key in a field named "
                 f"key, or {_OFFLINE}"
@@ -170,7 +172,8 @@ class LineReader:
         record = jsonl.object_on(line, number, self.source)
         cells = cells_of(record, self.mapping)
         is_answer = cells.get("type") == "ok" and word(cells.get("f")) in READS and cells.get("value") is None
-        if is_answer and "result" not in self.mapping.paths and not is_outcome_word(cells.get("result")):
+        is_data = not is_outcome_word(cells.get("result")) and cells.get("result") != {}
+        if is_answer and is_data and "result" not in self.mapping.paths:
             cells["value"] = cells.pop("result", None)
         paths = tuple(path for path, cell in cells.items() if cell is not None)
         if paths not in self._layouts:

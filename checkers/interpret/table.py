@@ -8,6 +8,8 @@ Rules of this module
     2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
     3. A last row without a newline is truncated if it has an open quote, or lacks cells as no other row does.
     4. If two keys, or two values, have different texts and are the same number, the reader asks. ``1.0`` equals ``1``.
+    5. Spaces around a cell are padding. Inside its quotes they belong to a text; if another cell lacks only them, or
+       they surround a number or nothing, the reader asks.
 """
 
 from __future__ import annotations
@@ -15,7 +17,8 @@ from __future__ import annotations
 import csv
 import io
 import itertools
-from collections.abc import Sequence
+import json
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.compiled.rows import BLANKED, COMPARED, COPIED
@@ -30,19 +33,22 @@ from splitbrain.checkers.formats.table import (
     number_in,
     remove_digit_grouping,
     rows_of,
+    spaces_in_quotes,
     value_of,
 )
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, assume_option
 from splitbrain.checkers.interpret.layout import TIME_ROLES
-from splitbrain.checkers.interpret.names import ANNOTATION, DATA_ROLES, field_of, role_of, word
+from splitbrain.checkers.interpret.names import ANNOTATION, DATA_ROLES, SCAN_ROLES, field_of, role_of, word
 from splitbrain.checkers.interpret.options import NO_MAPPING, FieldMapping
 from splitbrain.checkers.interpret.words import CALLS, LOCKING, OBSERVING
 from splitbrain.checkers.verdict.words import counted
 
 #: The words of the assumptions that answer rule 4.
 EQUAL_NUMBERS, DISTINCT_TEXTS = "equal_numbers", "distinct_texts"
+#: The roles of the columns to which rule 5 applies.
+_EXACT_ROLES = DATA_ROLES | {"input", *SCAN_ROLES}
 _HEADER_LINES = 20  # the header is sought among so many lines
 _KNOWN_FIELDS_MIN = 3  # known fields in a header
 
@@ -57,7 +63,7 @@ def _role(name: str, mapping: FieldMapping) -> str | None:
 
 def kinds_of(names: Sequence[str], mapping: FieldMapping) -> bytes:
     """Return how `checkers.compiled.rows` is to treat each column."""
-    kinds = {ANNOTATION: BLANKED, **dict.fromkeys(DATA_ROLES, COMPARED)}
+    kinds = {ANNOTATION: BLANKED, **dict.fromkeys(_EXACT_ROLES, COMPARED)}
     return bytes(kinds.get(_role(name, mapping) or "", COPIED) for name in names)
 
 
@@ -158,6 +164,7 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     columns = {role: [n for n, other in enumerate(roles) if other == role] for role in set(roles)}
     for n in (n for role in ("call", "return", "time") for n in columns.get(role, ())):
         _expect_whole_times(cells, n, numbers, source)
+    spaced = _keep_spaces(dict(rows), spaces_in_quotes(text, separator), roles, mapping)
     questions, texts = _same_numbers(cells, roles, mapping)
     return Parsed(
         _records(names, roles, cells, texts),
@@ -165,7 +172,7 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         lambda place: f"row {numbers[place]}",
         truncation=truncation,
         open_cell=None if truncation else open_cell(text, names, cells),
-        questions=questions,
+        questions=questions + spaced,
     )
 
 
@@ -186,6 +193,34 @@ def _expect_whole_times(
                 f"{source}: row {number} has the time {row[column].strip()}, whose other digits a spreadsheet has "
                 "dropped, so the times order nothing; check the original file, or export it with all digits"
             )
+
+
+def _keep_spaces(
+    rows: Mapping[int, list[str]],
+    spaced: Iterable[tuple[int, int, str]],
+    roles: Sequence[str | None],
+    mapping: FieldMapping,
+) -> list[str]:
+    """Apply rule 5 to the cells in `spaced`, by writing them as JSON. Return its question, if any."""
+    columns = [n for n, role in enumerate(roles) if role in _EXACT_ROLES]
+    texts: dict[str, int] = {}  # each with its first row
+    for line, n, text in spaced:
+        is_there = n in columns and n < len(rows.get(line, ()))
+        if is_there and not isinstance(value_of(text), list | dict):
+            rows[line][n] = json.dumps(text)
+            texts.setdefault(text, line)
+    if not texts or DISTINCT_TEXTS in mapping.ignored:
+        return []
+    others = {row[n].strip() for row in rows.values() for n in columns if n < len(row)} | NULL_WORDS
+    for text, line in texts.items():
+        if text.strip() in others or value_of(text) != text.strip():
+            question = (
+                f"row {line} has the cell {json.dumps(text[:40])}, with spaces inside its quotes: give "
+                f"{assume_option(DISTINCT_TEXTS)} if they belong to its text, or else remove them"
+            )
+            return [question]
+        others.add(text.strip())
+    return []
 
 
 def _same_numbers(

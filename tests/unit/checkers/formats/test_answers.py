@@ -56,8 +56,11 @@ def test_a_result_that_is_no_answer():
     """A word that says how it ended, and what stands beside a value; the result of a write is kept."""
     read = {"process": 1, "type": "invoke", "f": "read", "value": None}
     rows = [read, read | {"type": "ok", "result": "ok"}, *WRITE[:1], WRITE[1] | {"value": None, "result": 5}]
+    with pytest.raises(HistoryError, match="--field outcome=result:ok=ok"):
+        parse_history(as_lines(rows).encode())
+    rows[1] |= {"value": 4}
     history = parse_history(as_lines(rows).encode(), fields=["assume=irrelevant-results"])
-    assert [o.result for o in history.operations] == [None, 5]
+    assert [o.result for o in history.operations] == [4, 5]
     rows += [read, read | {"type": "ok", "value": 1, "result": 3}]
     with pytest.raises(HistoryError, match="--field result=result"):
         parse_history(as_lines(rows).encode())

@@ -1,0 +1,169 @@
+"""Data that look like outcomes, and outcomes that contradict each other, never drop an operation silently."""
+
+import io
+
+import pytest
+
+from splitbrain import HistoryError, check
+from splitbrain.checkers.history import AmbiguousHistoryError
+from splitbrain.checkers.interpret import scanning
+from splitbrain.checkers.interpret.options import NO_MAPPING
+from splitbrain.checkers.interpret.stream import LineReader
+from tests.support.history_files import as_csv, as_json_lines
+
+pytestmark = pytest.mark.filterwarnings("ignore::splitbrain.checkers.WeakPassWarning")
+
+
+@pytest.fixture(params=["scanned", "parsed"], autouse=True)
+def _both_readers(request, monkeypatch):
+    if request.param == "parsed":
+        monkeypatch.setattr(scanning, "scan", lambda *_: None)
+
+
+def op(f, value=None, **fields):
+    return {"op": f, "key": "x"} | ({} if value is None else {"value": value}) | fields
+
+
+def validity(operations, *fields, write=as_json_lines, **options):
+    rows = [{"client": 0, "start": 2 * n + 1, "end": 2 * n + 2} | one for n, one in enumerate(operations)]
+    return check(io.StringIO(write(rows)), fields=fields, **options).valid
+
+
+PUT, GET = op("put", 1), op("get", result=1)
+
+
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+@pytest.mark.parametrize("value", ["pending", "done", "not found", {}])
+def test_a_read_returns_what_a_cas_has_written(value, write):
+    swap, read = op("cas", [1, value], result=True), op("get", result=value)
+    assert validity([PUT, swap, read], write=write) == "valid"
+    assert validity([PUT, swap, op("put", 2), op("get", result=2), read], write=write) == "invalid"
+
+
+#: By name: a history, and for each answer that its question offers, the verdict.
+QUESTIONS = {
+    "a word that nothing wrote": (
+        [op("put", "pending"), op("get", result="pending"), op("get", result="Pending")],
+        {"result=result": "invalid"},
+    ),
+    "a read that may have timed out": (
+        [PUT, GET, op("get", result="timeout")],
+        {"result=result": "invalid", "outcome=result:timeout=info": "valid"},
+    ),
+    "a read of ok": (
+        [op("get", result="ok"), PUT, GET],
+        {"result=result": "invalid", "outcome=result:ok=ok": "valid"},
+    ),
+    "a word in a response": (
+        [op("put", 1, output={}), op("get", output={"value": 1}), op("get", output={"value": "lost"})],
+        {"result=output.value": "invalid"},
+    ),
+    "a document with a status": (
+        [PUT, GET, op("get", result={"status": "pending"})],
+        {"result=result": "invalid", "outcome=result.status": "valid"},
+    ),
+    "a document that a cas wrote": (
+        [PUT, op("cas", [1, {"value": 2}]), op("get", result={"value": 2})],
+        {"result=result": "valid"},
+    ),
+    "a key named status": (
+        [PUT, GET, op("scan", key="", result={"status": "pending"})],
+        {"result=result": "invalid", "outcome=result.status": "valid"},
+    ),
+    "a key named error": (
+        [PUT, GET, op("scan", key="", reply={"error": "timeout"})],
+        {"result=reply": "invalid", "error=reply.error": "valid"},
+    ),
+    "a time limit of 1": (
+        [PUT, op("put", 2, timeout=1), GET],
+        {"ignore=timeout": "invalid", "outcome=timeout:true=info,false=ok,null=ok": "valid"},
+    ),
+    "a success that timed out": (
+        [op("put", 1, status="ok"), op("put", 2, status="ok", timed_out=True), GET],
+        {"ignore=timed_out": "invalid", "outcome=timed_out:true=info,false=ok,null=ok": "valid"},
+    ),
+    "a success with an error": (
+        [op("put", 1, status="ok"), op("put", 2, status="ok", error="retried"), GET],
+        {"ignore=error": "invalid", "error=error": "valid"},
+    ),
+}
+
+
+@pytest.mark.parametrize(("operations", "verdicts"), QUESTIONS.values(), ids=QUESTIONS)
+def test_the_reader_asks(operations, verdicts):
+    with pytest.raises(AmbiguousHistoryError) as question:
+        validity(operations, model="kv")
+    for answer, verdict in verdicts.items():
+        assert f"--field {answer}" in str(question.value)
+        assert validity(operations, answer, model="kv") == verdict
+
+
+def test_an_initial_value_that_is_a_word():
+    stale = [PUT, GET, op("get", result="pending")]
+    with pytest.raises(AmbiguousHistoryError, match="--field result=result"):
+        validity(stale, initial="pending")
+    assert validity(stale, "result=result", initial="pending") == "invalid"
+    assert validity([stale[-1], PUT, GET], "result=result", initial="pending") == "valid"
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        op("get", 1, result="ok"),
+        op("get", result="timeout", status="timeout"),
+        op("get", result="error", error="timeout"),
+        op("get", result={"error": None, "value": 1}),
+        op("get", result=1, timeout=5),
+        op("get", error="timeout", timed_out=False),
+    ],
+)
+def test_other_fields_settle_it(read):
+    assert validity([PUT, op("get", 1), read]) == "valid"
+
+
+@pytest.mark.parametrize("error", ["<nil>", "%!s(<nil>)", "none", "None", "null", "no error", "-"])
+@pytest.mark.parametrize("status", [{}, {"status": "ok"}])
+def test_a_word_for_no_error(error, status):
+    assert validity([PUT | status, op("put", 2, error=error) | status, GET | status]) == "invalid"
+
+
+@pytest.mark.parametrize("f", ["poll", "take", "deq", "peek"])
+def test_a_key_beside_nil_is_split_off(f):
+    def edn(seen):
+        steps = [
+            ("invoke", "enqueue", "1 5"),
+            ("ok", "enqueue", "1 5"),
+            ("invoke", f, "1 nil"),
+            ("ok", f, seen),
+        ]
+        return io.StringIO(
+            "".join("{{:process 0 :type :{} :f :{} :value [{}]}}\n".format(*one) for one in steps)
+        )
+
+    assert [check(edn(seen), "fifo-queue").valid for seen in ("1 5", "1 6")] == ["valid", "invalid"]
+    with pytest.raises(HistoryError, match="pair"):
+        LineReader("", NO_MAPPING).read(
+            1, b'{"process":0,"type":"invoke","f":"%s","value":[1,null]}' % f.encode()
+        )
+
+
+def table(written, read):
+    return io.StringIO(f"process,f,key,value,start,end\n0,write,x,{written},1,2\n1,read,x,{read},3,4\n")
+
+
+@pytest.mark.parametrize(
+    ("written", "read"),
+    [('"a "', "a"), ("a", '" a"'), ('"a\n"', '"a "'), ('"1 "', "1"), ('"a\xa0"', "a"), ("a", '" "')],
+)
+def test_spaces_inside_quotes_are_a_question(written, read):
+    with pytest.raises(AmbiguousHistoryError, match="--assume distinct-texts"):
+        check(table(written, read))
+    assert check(table(written, read), fields=["assume=distinct-texts"]).valid == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("written", "read"),
+    [(" a ", "a"), ('"a" ', ' "a"'), ('"a "', '"a "'), ('"a "', '"""a """'), ('" [1, 2]"', '"[1,2]"')],
+)
+def test_padding_around_cells_is_harmless(written, read):
+    assert check(table(written, read)).valid == "valid"
