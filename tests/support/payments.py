@@ -23,7 +23,9 @@ CONTROL = (
 
 def call(link, *words):
     link.sendall(json.dumps(words).encode() + b"\n")
-    return json.loads(link.makefile().readline())
+    if not (line := link.makefile().readline()):  # as an API replica does if its database is down
+        raise ConnectionError("closed without a response")
+    return json.loads(line)
 
 
 class Shop(splitbrain.System):
@@ -99,7 +101,7 @@ class LateStandby(Declared):
             with self.connect(node, 0.5) as link:
                 call(link, "backlog")
             now_s = time.monotonic()
-            self._first_s, self._last_s = now_s if now_s - self._last_s > 2 else self._first_s, now_s
+            self._first_s, self._last_s = now_s if now_s - self._last_s > 3 else self._first_s, now_s
             return 1
         is_standby = node.name == "n2" and self._last_s - self._first_s > 4
         return is_standby and time.monotonic() - self._last_s > 2 and 2

@@ -51,7 +51,7 @@ def run(cli, tmp_path):
 def test_the_final_reads_wait_until_the_system_has_settled(run, adapter, mode, options, valid):
     results = run(adapter, mode, *KILL_DB, *options)
     assert results["valid"] == valid
-    assert ("--settle" in results["report"]) == (valid is not True)
+    assert ("raise --settle" in results["report"]) == (valid is not True)
     assert results["facts"]["client_nodes"] == ["n1", "n2"]
 
 

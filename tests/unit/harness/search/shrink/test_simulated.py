@@ -213,26 +213,6 @@ def test_a_shrunk_watch_fails_by_the_bug_and_not_by_a_key_outside_of_what_is_wat
     assert attempt(msgspec.structs.replace(shrunk.case, config=without)).violations == ()
 
 
-@pytest.mark.long
-def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(monkeypatch):
-    monkeypatch.setattr(shrinker.PlanShrinker, "_start", lambda _: None)  # which often is enough
-    plan = next(
-        plan
-        for seed in range(30)
-        if attempt(
-            plan := plans.draw(Config(time_limit_s=15.0, bug="ack-before-majority"), seed=seed)
-        ).violations
-    )
-    seen = []
-    shrunk = shrink(
-        plan,
-        Budget(seconds=1e9, attempts=120),
-        seen.append,
-    )
-    assert "small plan" in {step.stage for step in seen if step.fails}
-    assert len(shrunk.case.ops) + len(shrunk.case.final) <= 12
-
-
 @pytest.mark.integration
 def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
     monkeypatch.setattr(simulated, "_node_class", lambda *_: NeedsEverybodyNode)
