@@ -67,7 +67,7 @@ from splitbrain.harness.search.subjects import subject_of
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.cluster import measurement_as_task
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
-from splitbrain.harness.search.sweep.time_budget import OVERHEAD_S, QUICK_S
+from splitbrain.harness.search.sweep.time_budget import QUICK_S
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.version import checkout_commit
 
@@ -548,12 +548,10 @@ class _NightRunner:
         for is_parallel, group, ends_s in self._groups(until_s):
             budget = self._context.budget.until(self._context.time_at(1.0) - (until_s - ends_s))
             has_failure = any(one.finding.state in FAILING for one in _unaccepted(self._rechecks))
-            last_s = (
-                ends_s if is_parallel or has_failure else max(ends_s, budget.end_s - QUICK_S - OVERHEAD_S)
-            )
             jobs = schedule.fresh_seeds(
-                group, self._night.seed, last_s, self._settings.runs_max, self._backlog, budget
-            )
+                group, self._night.seed, ends_s, self._settings.runs_max, self._backlog, budget,
+                uses_rest=not (is_parallel or has_failure),
+            )  # fmt: skip
             for first in jobs:
                 self._search(itertools.chain([first], until_failure(jobs)), is_parallel=is_parallel)
                 if self._night.has_disagreement:

@@ -43,11 +43,14 @@ def fresh_seeds(
     runs_max: int | None,
     backlog: Backlog,
     budget: TimeBudget,
+    *,
+    uses_rest: bool = False,
 ) -> Iterator[Job]:
     """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
     A suite gets at most `runs_max`. It cannot pass without a seed, so it gets its first even after `until_s`, and even
-    while a basic check is missing, or a failure is unfinished.
+    while a basic check is missing, or a failure is unfinished. With `uses_rest`, seeds go on while they can end
+    within the `budget`.
     """
     seeds = {campaign: _seeds(campaign, seed, runs_max, backlog) for campaign in campaigns}
     runs_started: Counter[str] = Counter()
@@ -58,7 +61,8 @@ def fresh_seeds(
     def wants_run(campaign: SuiteCampaign) -> bool:
         runs = runs_started[campaign.suite.name]
         has_other_work = campaign.missing_checks or campaign.waits_for_failure
-        is_over = (time.monotonic() >= until_s or has_other_work) and not needs_run(campaign)
+        has_time = time.monotonic() < until_s or (uses_rest and budget.fits_when_cut(campaign.suite.config))
+        is_over = (not has_time or has_other_work) and not needs_run(campaign)
         return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:

@@ -47,7 +47,7 @@ from splitbrain.harness.store.check_kinds import check_kind
 
 WIDTH_MAX = 8  # without --jobs; Docker starts and removes containers one after another
 CPU_SHARE, MEMORY_SHARE = 0.9, 0.5  # of the machine, for all runs together
-CALM_SHARE, CALM_S = 0.8, 1.0  # the use of the cores, and the time since it was higher or a run has started
+CALM_SHARE, CALM_S = 0.7, 2.0  # the use of the cores, and the time since it was higher or a run has started
 BUSY_SHARE, LATE_S = 0.95, 5.0  # half of the shortest stall that fails a run
 SAMPLE_S = 0.4
 

@@ -108,6 +108,10 @@ class TimeBudget:
         seconds = self.seconds_of(task)
         return seconds <= QUICK_S or seconds + beside_s <= self.left_s
 
+    def fits_when_cut(self, config: Config) -> bool:
+        """Return whether a run on real time should end in time if its deadline cuts it as short as it can."""
+        return QUICK_S + max([self._cost(config), *self._costs[_cost_key(config)]]) <= self.left_s
+
     def fitted(self, task: Task, *, is_required: bool = False, required_faults: tuple[str, ...] = ()) -> Task:
         """Return the task with its deadline, if it gets one.
 

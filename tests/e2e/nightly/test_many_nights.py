@@ -606,7 +606,7 @@ def test_accepted_failures_take_turns_within_a_fifth_of_the_budget(project):
     assert set(seen) == project.accepted.keys()
 
 
-@pytest.mark.parametrize(("cluster", "end_s"), [("virtual", 160), ("local", 185)])
+@pytest.mark.parametrize(("cluster", "end_s"), [("virtual", 160), ("local", 183)])
 def test_seeds_on_real_time_use_the_budget_that_no_failure_needs(project, cluster, end_s):
     project.cluster, project.runs = cluster, 1000
     assert project.night(budget="200s").seconds == end_s

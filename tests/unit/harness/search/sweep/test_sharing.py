@@ -16,7 +16,7 @@ GB = 10**9
 
 
 class Machine:
-    """Two cores and 16 GB. It is also the pool, in which a run takes 10 s, and starts a second after the last."""
+    """Two cores and 16 GB. It is also the pool, in which a run takes 20 s, and starts a second after the last."""
 
     def __init__(self, monkeypatch, cores_per_run, bytes_per_run=0, is_disturbed=False, starting_s=0):
         self.starting_s, self.most_starting = starting_s, 0  # a start takes both cores
@@ -34,10 +34,10 @@ class Machine:
     def results(self, tasks, *, work, failed, idle):
         while (job := next(tasks, None)) is not None or self.running:
             if job not in (None, pool.LATER):
-                self.running.append((self.now_s + 10, job))
+                self.running.append((self.now_s + 20, job))
                 self.started.append(job[1])
             self.most = max(self.most, len(self.running))
-            starting = sum(self.now_s < end_s - 10 + self.starting_s for end_s, _ in self.running)
+            starting = sum(self.now_s < end_s - 20 + self.starting_s for end_s, _ in self.running)
             self.most_starting = max(self.most_starting, starting)
             self.now_s += 1
             is_full = starting or (self.is_disturbed and len(self.running) > 1)
@@ -95,7 +95,7 @@ def test_runs_without_their_own_nodes_stay_alone(monkeypatch, cluster, jobs):
 def test_a_run_that_waits_for_the_machine_keeps_its_deadline(monkeypatch):
     machine = Machine(monkeypatch, 0.1)
     machine.run(clusters=["local", "local", "ssh"])
-    assert [task.deadline.seconds for task in machine.started] == [100, 100, 91]
+    assert [task.deadline.seconds for task in machine.started] == [100, 100, 82]
 
 
 STALL = {
