@@ -62,7 +62,7 @@ class Trace(msgspec.Struct, omit_defaults=True):
 
     Attributes:
         messages: the last ones before the failure.
-        wrong_s, checks, failure: what the results lack; see `harness.store.migrations.with_trace`.
+        wrong_s, checks, failure: what the results lack; see `harness.report.migrations.with_trace`.
     """
 
     messages: list[Message] = []

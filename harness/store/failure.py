@@ -13,6 +13,7 @@ from typing import Any
 from splitbrain.checkers.verdict.words import without_phase
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.store.check_kinds import check_kind
+from splitbrain.harness.store.former_anomalies import is_former_name, is_unnamed_signal
 
 #: Values of `Failure.what` other than the names of models and checkers. `INVARIANT` is a prefix of an invariant's name.
 CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "
@@ -100,13 +101,11 @@ def is_same_anomaly(first: str, second: str) -> bool:
     >>> is_same_anomaly("crash: ## # in coro_init+#f", "crash: SIGABRT in save")
     True
     """
-    from splitbrain.harness.store import migrations  # noqa: PLC0415 - slow to load
-
     if not {first, second}.isdisjoint({"", UNCLASSIFIED}):
         return True
     for one, other in ((first, second), (second, first)):
         is_signal = other.startswith("crash: SIG")
-        if is_signal and (other.startswith(f"{one} in ") or migrations.is_unnamed_signal(one)):
+        if is_signal and (other.startswith(f"{one} in ") or is_unnamed_signal(one)):
             return True
     return names_anomaly(first, second) or names_anomaly(second, first)
 
@@ -129,6 +128,4 @@ def names_anomaly(saved: str, anomaly: str) -> bool:
         return True
     if DIFFERENT_REPLICAS.search(saved) and DIFFERENT_REPLICAS.search(anomaly):
         return True
-    from splitbrain.harness.store import migrations  # noqa: PLC0415 - slow to load
-
-    return migrations.is_former_name(saved, anomaly)
+    return is_former_name(saved, anomaly, is_cut=len(anomaly) == ANOMALY_CHARS)

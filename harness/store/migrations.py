@@ -14,13 +14,11 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import READS, Op
@@ -28,21 +26,11 @@ from splitbrain.checkers.verdict.words import BEFORE
 from splitbrain.harness.definition.drivers.invariants import INVARIANTS, InvariantViolation
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.store import files
-from splitbrain.harness.store.events import Trace
-from splitbrain.harness.store.failure import ANOMALY_CHARS
 from splitbrain.harness.store.fault_events import FaultJournal, event_id
-from splitbrain.harness.store.node_events import NodeEvent
-from splitbrain.harness.store.results import Results, StoredFault
 from splitbrain.nemesis.plan.events import kind_in
 from splitbrain.nemesis.plan.faults import FAULT_TYPES, name_of
 
 _CLOCK_SLACK_NS = 1_000  # timers are rounded to microseconds
-#: The anomaly of a fatal signal that was not named after it: without output, or the last frame of a backtrace.
-_UNNAMED_SIGNAL = re.compile(r"crash: (nothing$|## +# +in |@ +# |\S*\(\S*\) ?\[#\]$)")
-#: The file and the function with which the anomaly of a panic ends.
-_SOURCE = re.compile(r" \[[\w.+-]+\.[a-z]+(: [^\]]+)?\]$")
-#: What blank lines around a node's last line of output left in the anomaly of a crash.
-_BLANK_LINES = re.compile(r"^crash: (?:/ )?(.+) /$")
 
 
 def upgrade(results: dict[str, Any], run_dir: Path) -> None:
@@ -65,53 +53,6 @@ def upgrade(results: dict[str, Any], run_dir: Path) -> None:
             fault["trigger"] = fault["trigger"] or fault["description"].partition(" on ")[2]
         else:
             fault["text"] = fault["text"] or texts.get(fault["id"], fault["description"])
-
-
-def with_trace(results: Results, trace: Trace) -> Results:
-    """Complete results by what `splitbrain report` has derived for them: the drawings, the failure and its time."""
-    results = replace(results, details=results.details | trace.checks)
-    if trace.failure is not None and results.failure is None:
-        results = replace(results, failures=(trace.failure,))
-    if results.wrong_s is msgspec.UNSET:
-        results = replace(results, wrong_s=trace.wrong_s)
-    return results
-
-
-def kills_in(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[NodeEvent]:
-    """Return an event for each node that a fault has killed."""
-    names = set(nodes)
-    return [
-        NodeEvent(int(fault.start_s * 1e6) / 1e6, node, "killed")
-        for fault in faults
-        if fault.description.startswith("kill ") and fault.start_s is not None
-        for node in names.intersection(fault.description.split())
-    ]
-
-
-def is_unnamed_signal(saved: str) -> bool:
-    """Whether an earlier release may have given this name to a crash that is now named after its signal."""
-    return _UNNAMED_SIGNAL.match(saved) is not None
-
-
-def is_former_name(saved: str, anomaly: str) -> bool:
-    """Whether an earlier release gave the name `saved` to this anomaly.
-
-    Up to 0.8.0 a panic lacked its file and function, and a crash kept blank lines. Up to 0.6.0 a panic also lacked a
-    message on the next line.
-
-    >>> is_former_name("panicked at log.rs:#:#:", "panicked at log.rs:#:#: gap")
-    True
-    >>> [is_former_name(saved, "panic: gap [log.go: add]") for saved in ("panic: gap", "panic: gap [log.go: cut]")]
-    [True, False]
-    >>> is_former_name("crash: / out of memory /", "crash: out of memory")
-    True
-    """
-    if _BLANK_LINES.sub(r"crash: \1", saved) == anomaly:
-        return True
-    message = _SOURCE.sub("", anomaly)
-    if message != anomaly and len(anomaly) == ANOMALY_CHARS and not _SOURCE.search(saved):
-        saved = saved[: len(message)]  # today's message was cut to make room for its source
-    return saved == message or (saved.endswith(":") and anomaly.startswith(f"{saved} "))
 
 
 def violation_in(message: str) -> InvariantViolation:

@@ -23,6 +23,7 @@ from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.config.paths import map_name
 from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.report import migrations
 from splitbrain.harness.report.axes import Band, bands_of
 from splitbrain.harness.report.page import history_digest, nodes, operations
 from splitbrain.harness.report.page.evidence import CAUSE_HINT, OperationDetails, mentioned
@@ -43,7 +44,7 @@ from splitbrain.harness.report.page.operations import (
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.excerpt import Excerpt
 from splitbrain.harness.report.timeline.names import NodeNames
-from splitbrain.harness.store import files, inevitability, migrations, node_logs
+from splitbrain.harness.store import files, inevitability, node_logs
 from splitbrain.harness.store.events import Message, Trace
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.inevitability import Inevitability

@@ -85,10 +85,9 @@ NEEDS = {
 #: A deadline is at least ten seconds away, and is then tested once a second. Any machine would finish these runs first.
 MAIN = """
 import sys
-try:
-    from splitbrain.harness.search.sweep import time_budget
-except ImportError:  # an earlier release
-    from splitbrain.harness.campaign import time_budget
+import importlib, importlib.util
+folder = "search.sweep" if importlib.util.find_spec("splitbrain.harness.search") else "campaign"  # of earlier releases
+time_budget = importlib.import_module(f".{folder}.time_budget", "splitbrain.harness")
 from splitbrain.harness.run import deadline
 time_budget.QUICK_S = deadline.JUDGE_EVERY_S = 0.0
 from splitbrain.harness.cli import main

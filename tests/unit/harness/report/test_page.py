@@ -16,9 +16,9 @@ from splitbrain.checkers.verdict.figures import Box, Figure
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.report import page
 from splitbrain.harness.report.archive.packing import pack
+from splitbrain.harness.report.migrations import kills_in
 from splitbrain.harness.report.page import charts, evidence, nodes, operations
 from splitbrain.harness.search.subjects.single_run import run
-from splitbrain.harness.store.migrations import kills_in
 from splitbrain.harness.store.results import StoredCheck, StoredFault
 from tests.support import etcd_reports
 from tests.tiers import failing_plan
