@@ -66,6 +66,7 @@ class Notes:
     Attributes:
         size: its size at its last sync. It is None if it was never synced, and a power loss then removes the file. A
             sync of a directory turns None into 0, so that the file is left empty instead.
+        is_new: it was created under the shim, so its notes differ from `NO_NOTES`.
         changes: the writes and truncations since its last sync.
         modified_ns: its modification time at that sync.
         is_mapped: a process mapped it for writing.
@@ -74,6 +75,7 @@ class Notes:
     """
 
     size: int | None = None
+    is_new: bool = False
     changes: list[Change] = field(default_factory=list)
     modified_ns: int | None = None
     is_mapped: bool = False
@@ -235,7 +237,7 @@ def _read_notes(synced: Path) -> dict[int, Notes]:
         if tag == "u":
             unseen_call = subject
         elif tag == "c":
-            notes_by_inode[int(subject)] = Notes()
+            notes_by_inode[int(subject)] = Notes(is_new=True)
             created.append(notes_by_inode[int(subject)])
         elif tag == "d":
             for notes in created:
