@@ -1,4 +1,4 @@
-"""What runs on Docker gain by sharing the machine. Run it on an idle one.
+"""Measures the gain of runs on Docker that share the machine. Run it on an idle one.
 
     python benchmarks/nightly_docker.py FOLDER --baseline OTHER/bin/splitbrain [--budget 5m] [raft] [etcd] [confirm]
 
