@@ -272,3 +272,21 @@ def test_a_pass_that_needs_another_order_than_real_time_is_checked_in_full(monke
         transaction(2, ["r", 1, 1], ["w", 2, 1]),
     ]
     assert verdict_of(log, "records", "serializable").valid == "invalid"
+
+
+@pytest.mark.parametrize("level", ["serializable", "snapshot-isolation"])
+def test_a_delete_whose_commit_was_lost_must_remove_a_row_that_it_finds(level):
+    """The second transaction has committed after the first, as b shows. So it found a, which the last still reads."""
+    first = [{"f": "write", "key": "a", "value": 2}, {"f": "write", "key": "b", "value": 3}, {"f": "commit"}]
+    second = [
+        {"f": "delete", "key": "a"},
+        {"f": "write", "key": "b", "value": 1},
+        {"f": "commit", "end": None},
+    ]
+    last = [{"f": "read", "key": "a", "result": 2}, {"f": "read", "key": "b", "result": 1}, {"f": "commit"}]
+    log = []
+    for process, steps in enumerate((first, second, last)):
+        for at, step in enumerate([{"f": "begin"}, *steps]):
+            start = 1000 + 100 * process + 10 * at
+            log.append({"process": process, "start": start, "end": start + 2} | step)
+    assert verdict_of(log, "records", level).valid == "invalid"
