@@ -29,7 +29,8 @@ from splitbrain.checkers.compiled.lexer import (
 #: The last printable ASCII byte, and the longest cell whose bytes can be packed into one integer.
 _ASCII_MAX, _PACKED_BYTES_MAX = 126, 7
 #: The kinds of columns. In one whose cells are `COMPARED`, a decimal that ends in 0 goes to ``json_of``, since another
-#: text may be the same number. In one that is `BLANKED`, each cell becomes 1, unless it is empty or special.
+#: text may be the same number; so does a cell with spaces at an end. In one that is `BLANKED`, each cell becomes 1,
+#: unless it is empty or special.
 COPIED, COMPARED, BLANKED = 0, 1, 2
 
 
@@ -100,7 +101,10 @@ class RowTranslator:
             # Cells beyond the last named column are dropped.
             if column < len(self._kinds):
                 self._put(COMMA if column > 0 else OPEN_MAP)
-                self._put_cell(first, end, self._kinds[column])
+                if self._kinds[column] == COMPARED and end - first < self._cell_length:
+                    self._put_by_callback(0, self._cell_length, COMPARED)
+                else:
+                    self._put_cell(first, end, self._kinds[column])
             column += 1
         self._put(CLOSE_MAP)
         self._put(NEWLINE)

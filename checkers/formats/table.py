@@ -136,7 +136,6 @@ class JsonRows:
         self.odd_numbers: Counter[bytes] = Counter()
         self._cached = lru_cache(1 << 10)(self._parse)
         self._file, self._rest = file, b""
-        self._separator, self._compared = separator, {n for n, kind in enumerate(kinds) if kind == COMPARED}
         self.has_null_words = False
         #: The signs of digit grouping that have not occurred yet; None if commas separate the cells.
         self._unseen_signs = None if separator == "," else [rb",\d", rb"\.\d{3}\b"]
@@ -144,6 +143,8 @@ class JsonRows:
         self._translator = RowTranslator(kinds, ord(separator), words, self._json_of)
 
     def _json_of(self, cell: bytes, kind: int) -> bytes:
+        if kind == COMPARED and cell.decode() != cell.decode().strip():
+            raise ValueError("white space may belong to a cell")
         text, is_odd_number = self._cached(cell)
         if is_odd_number and kind == COMPARED:
             self.odd_numbers[cell] += 1
@@ -173,11 +174,6 @@ class JsonRows:
             # `translate` returns the number of bytes that it consumed; an incomplete row waits for the next chunk.
             end = self._translator.translate(data)
             self._rest = data[end:]
-            spaced = (
-                spaces_in_quotes(data[:end].decode(errors="replace"), self._separator) if b'"' in data else ()
-            )
-            if any(column in self._compared for _, column, _ in spaced):
-                raise ValueError("the translator drops spaces inside quotes")
             # At the end of the file, nothing may be left over.
             if len(self._rest) > (LINE_BYTES_MAX if chunk else 0):
                 raise ValueError("a row does not end")

@@ -23,6 +23,7 @@ from typing import Any
 from splitbrain.checkers.history.assumptions import assume_option, field_options
 from splitbrain.checkers.history.synonyms import CONTROLS, LOOKUPS
 from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.habits import Shape
 from splitbrain.checkers.interpret.layout import Cells, Layout
 from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
 from splitbrain.checkers.interpret.names import role_of, spelling, word, words_of
@@ -96,45 +97,61 @@ class Outcomes:
             return _FLAGS.get(word(cell), cell)
         return None if cell == "" else cell
 
-    def of(
-        self, f: str, cells: Cells, error: str | None, result_word: str | None, where: object
-    ) -> str | None:
+    def of(self, f: str, shape: Shape, error: str | None, result_word: str | None) -> str | None:
         """Return one of `MEANINGS`; None if the record states no outcome, and has no error.
 
         `result_word` is its result, if that is a word for an outcome.
         """
-        stated = {}  # by outcome, the field that states it and its value there
-        success = None  # the field that says so outright, unlike a false "timed_out"
-        for source in self._layout.sources("outcome"):
-            if (found := self._stated(source, f, cells, where)) is not None:
-                stated[found[0]] = source.path, found[1]
-                success = source.path if found[0] == "ok" and found[1] else success
-        if result_word is not None and all(cell != result_word for _, cell in stated.values()):
-            path = self._layout.path("result")
-            stated.setdefault(_meaning(Source("outcome", path, {}), result_word) or "ok", (path, result_word))
+        stated, success = self._all_stated(f, shape, result_word)
         outcome = min(stated, key=_PRECEDENCE.index, default=None)
-
         if outcome == "info":
-            self._ask_about_unknown(f, *stated[outcome], cells, success, where)
+            if success is None and shape.type == "ok":
+                success = self._layout.path("type")
+            self._ask_about_unknown(f, *stated[outcome], shape.cells, success, shape)
+
         if error is not None and outcome in (None, "ok", _UNSURE):
-            by_error = self._by_error(f, error, stated.get(_UNSURE), where)
-            if (by_error, outcome) == ("info", "ok") and success and not self._layout.is_declared("error"):
+            by_error = self._by_error(f, error, stated.get(_UNSURE), shape)
+            contradicts_success = by_error == "info" and outcome == "ok" and success is not None
+            if contradicts_success and not self._layout.is_declared("error"):
                 path = self._layout.path("error")
-                self._ask_about_doubt(
-                    f'the {f} on {where} succeeded by its field "{success}"', path, f"error={path}"
-                )
+                observation = f'the {f} on {shape} succeeded by its field "{success}"'
+                self._ask_about_doubt(observation, path, f"error={path}")
             return by_error
-        is_false_flag = outcome in ("fail", "mismatch") and stated[outcome][1] is False
+
         # A flag is false after a timeout too.
+        is_false_flag = outcome in ("fail", "mismatch") and stated[outcome][1] is False
         if is_false_flag and error is not None and (outcome == "mismatch" or rules_out("mismatch", error)):
-            return self._by_error(f, error, None, where)
+            return self._by_error(f, error, None, shape)
+
         if outcome == _UNSURE:
             path, cell = stated[outcome]
             if isinstance(cell, str):  # "failed" or "error", and nothing else is known
                 return outcome_of(cell) or "info"
-            self._ask_about_failure(f, path, cell, where)
+            self._ask_about_failure(f, path, cell, shape)
             return "info"
         return outcome
+
+    def _all_stated(
+        self, f: str, shape: Shape, result_word: str | None
+    ) -> tuple[dict[str, tuple[str, Any]], str | None]:
+        """Return, by outcome, the field that states it and its value; and the field that states a success outright.
+
+        A false ``timed_out`` states the outcome ``ok``, but not outright.
+        """
+        stated, success = {}, None
+        for source in self._layout.sources("outcome"):
+            found = self._stated(source, f, shape.cells, shape)
+            if found is None:
+                continue
+            outcome, cell = found
+            stated[outcome] = source.path, cell
+            if outcome == "ok" and cell:
+                success = source.path
+        if result_word is not None and all(cell != result_word for _, cell in stated.values()):
+            path = self._layout.path("result")
+            outcome = _meaning(Source("outcome", path, {}), result_word) or "ok"
+            stated.setdefault(outcome, (path, result_word))
+        return stated, success
 
     def _stated(self, source: Source, f: str, cells: Cells, where: object) -> tuple[str, Any] | None:
         """Return the outcome that one field states, and its value."""

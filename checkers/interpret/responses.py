@@ -77,7 +77,7 @@ class Responses:
                 self._context.ask_about(shape, "error", "error", "an error that makes the outcome unknown")
         if result_word is not None and is_observing(entry.f):
             self._ask_about_word(shape, result_word, error)
-        outcome = self._outcomes.of(entry.f, shape.cells, error, result_word, shape)
+        outcome = self._outcomes.of(entry.f, shape, error, result_word)
         entry.result = self._result(entry, shape, None if result_word else row.get("result"))
         if outcome in (None, "ok"):
             outcome = self._outcome_by_flag(entry, shape) or self._outcome_by_result(entry, shape) or outcome
@@ -125,7 +125,7 @@ class Responses:
         has_value = not (value is None or is_padding(value) or _is_key_alone(value) or shape.f in SCAN_NAMES)
         if meaning == "absent" or (meaning == "ok" and has_value) or self._is_declared_outcome(shape, result):
             return
-        if self._outcomes.of(shape.f, shape.cells, error, None, shape) in (None, "ok"):
+        if self._outcomes.of(shape.f, shape, error, None) in (None, "ok"):
             paths = [source.path for source in self._layout.sources("result")]
             path = next((path for path in paths if shape.cells.get(path) == result), paths[0])
             self._context.questions.ask(

@@ -8,8 +8,9 @@ Rules of this module
     2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
     3. A last row without a newline is truncated if it has an open quote, or lacks cells as no other row does.
     4. If two keys, or two values, have different texts and are the same number, the reader asks. ``1.0`` equals ``1``.
-    5. Spaces around a cell are padding. Inside its quotes they belong to a text; if another cell lacks only them, or
-       they surround a number or nothing, the reader asks.
+    5. A table is *padded* if it has spaces around the name of a column, an operation, a type, a process or a time. Then
+       spaces around any cell are dropped. Otherwise, and always inside quotes, they belong to a text. If another cell
+       lacks only them, or they surround a number or nothing, the reader asks.
 """
 
 from __future__ import annotations
@@ -49,6 +50,8 @@ from splitbrain.checkers.verdict.words import counted
 EQUAL_NUMBERS, DISTINCT_TEXTS = "equal_numbers", "distinct_texts"
 #: The roles of the columns to which rule 5 applies.
 _EXACT_ROLES = DATA_ROLES | {"input", *SCAN_ROLES}
+#: The roles of the columns in which spaces can only be padding.
+_FRAME_ROLES = frozenset({"f", "kind", "type", "process", *TIME_ROLES})
 _HEADER_LINES = 20  # the header is sought among so many lines
 _KNOWN_FIELDS_MIN = 3  # known fields in a header
 
@@ -164,7 +167,10 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     columns = {role: [n for n, other in enumerate(roles) if other == role] for role in set(roles)}
     for n in (n for role in ("call", "return", "time") for n in columns.get(role, ())):
         _expect_whole_times(cells, n, numbers, source)
-    spaced = _keep_spaces(dict(rows), spaces_in_quotes(text, separator), roles, mapping)
+    spaced = [(line, n, cell) for line, row in rows for n, cell in enumerate(row) if cell != cell.strip()]
+    if _is_padded(header, roles, {n for _, n, _ in spaced}):
+        spaced = list(spaces_in_quotes(text, separator))
+    space_questions = _keep_spaces(dict(rows), spaced, roles, mapping)
     questions, texts = _same_numbers(cells, roles, mapping)
     return Parsed(
         _records(names, roles, cells, texts),
@@ -172,7 +178,7 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         lambda place: f"row {numbers[place]}",
         truncation=truncation,
         open_cell=None if truncation else open_cell(text, names, cells),
-        questions=questions + spaced,
+        questions=questions + space_questions,
     )
 
 
@@ -195,6 +201,13 @@ def _expect_whole_times(
             )
 
 
+def _is_padded(header: Sequence[str], roles: Sequence[str | None], spaced_columns: set[int]) -> bool:
+    """Whether a table has spaces where they can be no part of a text (rule 5)."""
+    if any(name != name.strip() for name in header):
+        return True
+    return any(role in _FRAME_ROLES and n in spaced_columns for n, role in enumerate(roles))
+
+
 def _keep_spaces(
     rows: Mapping[int, list[str]],
     spaced: Iterable[tuple[int, int, str]],
@@ -215,7 +228,7 @@ def _keep_spaces(
     for text, line in texts.items():
         if text.strip() in others or value_of(text) != text.strip():
             question = (
-                f"row {line} has the cell {json.dumps(text[:40])}, with spaces inside its quotes: give "
+                f"row {line} has the cell {json.dumps(text[:40])}, with spaces at an end: give "
                 f"{assume_option(DISTINCT_TEXTS)} if they belong to its text, or else remove them"
             )
             return [question]

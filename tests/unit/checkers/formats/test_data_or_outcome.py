@@ -147,23 +147,55 @@ def test_a_key_beside_nil_is_split_off(f):
         )
 
 
-def table(written, read):
-    return io.StringIO(f"process,f,key,value,start,end\n0,write,x,{written},1,2\n1,read,x,{read},3,4\n")
+@pytest.mark.parametrize("field", ["timeout", "timed_out"])
+def test_a_completion_of_the_type_ok_that_timed_out_is_a_question(field):
+    steps = [("write", 1, {}), ("write", 2, {field: True}), ("read", 1, {})]
+    events = [
+        {"process": 0, "type": kind, "f": f, "value": value} | (fields if kind == "ok" else {})
+        for f, value, fields in steps
+        for kind in ("invoke", "ok")
+    ]
+
+    def verdict(*fields):
+        return check(io.StringIO(as_json_lines(events)), "register", fields=fields).valid
+
+    with pytest.raises(AmbiguousHistoryError, match=f"--field ignore={field}"):
+        verdict()
+    assert verdict(f"ignore={field}") == "invalid"
+    assert verdict(f"outcome={field}:true=info,false=ok,null=ok") == "valid"
+
+
+def table(written, read, header="process,f,key,value,start,end", f="read"):
+    return io.StringIO(f"{header}\n0,write,x,{written},1,2\n1,{f},x,{read},3,4\n")
+
+
+#: The ways in which a table shows that it pads its cells.
+PADDED = [{"header": "process, f, key, value, start, end"}, {"f": "read "}]
+QUOTED = [('"a "', "a"), ("a", '" a"'), ('"a\n"', '"a "'), ('"1 "', "1"), ('"a\xa0"', "a"), ("a", '" "')]
+UNQUOTED = [("a ", "a"), ("a", " a"), ("a\t", "a"), ("1 ", "1"), ("a\xa0", "a"), ("a  ", "a ")]
 
 
 @pytest.mark.parametrize(
-    ("written", "read"),
-    [('"a "', "a"), ("a", '" a"'), ('"a\n"', '"a "'), ('"1 "', "1"), ('"a\xa0"', "a"), ("a", '" "')],
+    ("cells", "padding"),
+    [
+        *((cells, padding) for cells in QUOTED for padding in [{}, *PADDED]),
+        *((cells, {}) for cells in UNQUOTED),
+    ],
 )
-def test_spaces_inside_quotes_are_a_question(written, read):
+def test_spaces_that_may_belong_to_a_text_are_a_question(cells, padding):
     with pytest.raises(AmbiguousHistoryError, match="--assume distinct-texts"):
-        check(table(written, read))
-    assert check(table(written, read), fields=["assume=distinct-texts"]).valid == "invalid"
+        check(table(*cells, **padding))
+    assert check(table(*cells, **padding), fields=["assume=distinct-texts"]).valid == "invalid"
+
+
+@pytest.mark.parametrize("padding", PADDED)
+@pytest.mark.parametrize("cells", [*UNQUOTED, ('"a" ', ' "a"')])
+def test_padding_is_harmless_in_a_padded_table(cells, padding):
+    assert check(table(*cells, **padding)).valid == "valid"
 
 
 @pytest.mark.parametrize(
-    ("written", "read"),
-    [(" a ", "a"), ('"a" ', ' "a"'), ('"a "', '"a "'), ('"a "', '"""a """'), ('" [1, 2]"', '"[1,2]"')],
+    "cells", [('"a "', '"a "'), ("a ", '"a "'), ('"a "', '"""a """'), ('" [1, 2]"', '"[1,2]"')]
 )
-def test_padding_around_cells_is_harmless(written, read):
-    assert check(table(written, read)).valid == "valid"
+def test_equal_texts_with_spaces_are_no_question(cells):
+    assert check(table(*cells)).valid == "valid"
