@@ -3,7 +3,7 @@
     python benchmarks/nightly_docker.py FOLDER --baseline OTHER/bin/splitbrain [--budget 5m] [raft] [etcd] [confirm]
 
 `raft` and `etcd` count the operations of a nightly run. `confirm` saves the store's stale read, removes the bug, and
-counts the reruns that pass within the budget. Each is made by the other installation, and then by this one.
+times the proof of that fix. Each is made by the other installation, and then by this one.
 """
 
 import argparse
@@ -49,13 +49,13 @@ def save_stale_read(command, project, args):
     (project / "splitbrain.toml").write_text(SUITES["raft"])
 
 
-def confirm(command, project, saved, args):
-    """Return the reruns that pass in a second."""
+def confirm(command, project, saved):
+    """Return the inverse of the seconds until the failure counts as fixed."""
     shutil.copytree(saved, project, symlinks=True)
-    result, seconds = timed(command, project, "confirm", "--budget", args.budget)
+    result, seconds = timed(command, project, "confirm", "--budget", "1h")
     passed = sum(kind["passed"] for finding in result["findings"] for kind in finding["trials"])
     print(f"{project.name}: {result['valid']}, {passed} reruns passed, {seconds:.0f} s")
-    return passed / seconds
+    return 1 / seconds
 
 
 def main():
@@ -73,12 +73,12 @@ def main():
         if case == "confirm":
             save_stale_read(commands["baseline"], saved := args.folder / "saved", args)
         before, after = (
-            confirm(command, args.folder / f"{case}-{name}", saved, args)
+            confirm(command, args.folder / f"{case}-{name}", saved)
             if case == "confirm"
             else nightly(command, args.folder / f"{case}-{name}", case, args)
             for name, command in commands.items()
         )
-        print(f"{case}: {after / before:.2f} times as many")
+        print(f"{case}: {after / before:.2f} times as fast")
 
 
 if __name__ == "__main__":

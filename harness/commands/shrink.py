@@ -16,6 +16,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.commands.console import Console
@@ -78,14 +79,27 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
+class _Budget(NamedTuple):
+    """The monotonic times at which the search and the whole command end. Both are infinite if the search sets its own."""
+
+    search_end_s: float
+    end_s: float
+
+    @classmethod
+    def of(cls, seconds: float, *, is_saved_failure: bool) -> _Budget:
+        now_s = time.monotonic()
+        search_s = SEARCH_SHARE * seconds if is_saved_failure else seconds
+        return cls(now_s + search_s, now_s + seconds)
+
+    def search_left_s(self) -> float | None:
+        if self.end_s == math.inf:
+            return None
+        return max(self.search_end_s - time.monotonic(), 0.001)
+
+
 def main(args: argparse.Namespace) -> int:
     """Shrink the run, store the result and print its timeline."""
-    if args.budget_s is not None and not args.budget_s > 0:
-        raise ConfigError(f"budget is {args.budget_s:g}; give a number of seconds above 0")
-    if args.tries < 1:
-        raise ConfigError(f"tries is {args.tries}; give a number of at least 1")
-    pool.job_count(args.jobs)
-    started_s = time.monotonic()
+    _validate(args)
     addresses.permit(args.hosts or ())
     plan = _read_plan(args.run_dir)
     run_dir = args.run_dir.resolve()  # `store/latest` changes during the search
@@ -96,30 +110,22 @@ def main(args: argparse.Namespace) -> int:
     console = Console(stderr=args.json)
     display = _Display(console, is_verbose=args.verbose)
     console.show_subject(f"{subject_of_plan(plan)}, shrinking {args.run_dir}")
-    budget_s = args.budget_s or (math.inf if plan.config.cluster_kind.is_simulated else SHRINK_REAL_S)
-    if plan.config.repeatability == "statistical" and plan.config.time_limit_s > budget_s:
-        display.announce(
-            f"note: one run may take {plan.config.time_limit_s:g} s, which is more than the budget"
-        )
-    search_end_s = started_s + budget_s * (SEARCH_SHARE if is_saved_failure else 1.0)
+    budget = _Budget.of(_budget_s(args.budget_s, plan, display), is_saved_failure=is_saved_failure)
+
+    saved = _saved_failure(args.run_dir) if is_saved_failure else None
+    signature = saved.failure.signature if saved else ""
+    forms = _forms_of(saved, display) if saved else [Form(FormName.BEST, FormState.UNSHRUNK, plan)]
     sharing = Sharing(args.jobs, display.announce)
-    saved = None
-    if is_saved_failure:
-        with contextlib.suppress(ConfigError):  # without its record, the first failure of `plan.json` is kept
-            saved = corpus.read(args.run_dir)
-    signature = saved.failure.signature if saved is not None else ""
-    forms = (
-        _forms_of(saved, display) if saved is not None else [Form(FormName.BEST, FormState.UNSHRUNK, plan)]
-    )
     for start in forms:
         plan = start.plan or plan
         stored = StoredRun(run_dir, directory, args.tries, display.step, sharing.reruns(plan.config))
-        left_s = max(search_end_s - time.monotonic(), 0.001) if budget_s < math.inf else None
         with display.showing(f"running the original: {_run_of(plan)}"):
-            reduction = subject_of(plan.config).shrink(plan, left_s, stored, signature)
+            reduction = subject_of(plan.config).shrink(plan, budget.search_left_s(), stored, signature)
         if reduction is not None:
             break
-    if reduction is None and (plan.config.repeatability != "statistical" or time.monotonic() < search_end_s):
+
+    is_out_of_time = plan.config.repeatability == "statistical" and time.monotonic() >= budget.search_end_s
+    if reduction is None and not is_out_of_time:
         raise ConfigError(
             f"run {args.run_dir}: the run does not fail when it is repeated, so there is nothing to "
             "shrink; give a run that is invalid or in which a node crashed. If this run did fail, "
@@ -129,13 +135,8 @@ def main(args: argparse.Namespace) -> int:
         console.show_rows(Row("original", str(run_dir / files.REPORT)))
         console.print_verdict("unknown", _why_not_shown(reduction))
         return EXIT_CODES["unknown"]
-    with contextlib.ExitStack() as stack:
-        if (execution := reduction.execution) is not None:
-            stack.enter_context(kept(execution.run_dir))
-        else:
-            new_dir = stack.enter_context(new_run(directory, reduction.plan))
-            run = execute if plan.config.subject_kind.has_system else subject_of(plan.config).execute
-            execution = run(reduction.plan, new_dir, QuietProgress())
+
+    with _stored(reduction, directory) as execution:
         present_shrunk(execution, reduction.story)
         if args.verbose:
             console.print_plain("", reduction.story)
@@ -144,7 +145,7 @@ def main(args: argparse.Namespace) -> int:
         rows: list[Line] = [Row("shrunk", _search_in_words(plan, reduction, execution, args.tries))]
         is_saved = False
         if saved is not None:
-            is_saved, reason = _improve(saved, start, reduction, execution, display, started_s + budget_s)
+            is_saved, reason = _improve(saved, start, reduction, execution, display, budget.end_s)
             change = "now has the shrunk plan; commit it" if is_saved else "keeps its plan"
             rows.append(Row("saved", f"{saved.directory} {change} ({reason})"))
         steps = [
@@ -155,6 +156,45 @@ def main(args: argparse.Namespace) -> int:
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution) | {"saved": is_saved}) + "\n")
         return EXIT_CODES[execution.results.verdict]
+
+
+def _validate(args: argparse.Namespace) -> None:
+    if args.budget_s is not None and not args.budget_s > 0:
+        raise ConfigError(f"budget is {args.budget_s:g}; give a number of seconds above 0")
+    if args.tries < 1:
+        raise ConfigError(f"tries is {args.tries}; give a number of at least 1")
+    pool.job_count(args.jobs)
+
+
+def _budget_s(given_s: float | None, plan: Plan, display: _Display) -> float:
+    """Return the time for the command, and say so if one run on real time may exceed it."""
+    config = plan.config
+    if config.cluster_kind.is_simulated:
+        return given_s or math.inf
+    seconds = given_s or SHRINK_REAL_S
+    if config.repeatability == "statistical" and config.time_limit_s > seconds:
+        display.announce(f"note: one run may take {config.time_limit_s:g} s, which is more than the budget")
+    return seconds
+
+
+def _saved_failure(directory: Path) -> Saved | None:
+    try:
+        return corpus.read(directory)
+    except ConfigError:  # without its record, the first failure of `plan.json` is kept
+        return None
+
+
+@contextlib.contextmanager
+def _stored(reduction: Reduction, directory: Path) -> Iterator[Execution]:
+    """Yield the stored run of the shrunk plan. A search in memory has none, so the plan runs once more."""
+    if reduction.execution is not None:
+        with kept(reduction.execution.run_dir):
+            yield reduction.execution
+        return
+    config = reduction.plan.config
+    run = execute if config.subject_kind.has_system else subject_of(config).execute
+    with new_run(directory, reduction.plan) as run_dir:
+        yield run(reduction.plan, run_dir, QuietProgress())
 
 
 def _why_not_shown(reduction: Reduction | None) -> str:

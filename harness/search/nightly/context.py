@@ -17,12 +17,13 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import postponed
-from splitbrain.harness.search.nightly.findings import FAILING, Night, rough_duration
+from splitbrain.harness.search.nightly.findings import FAILING, Finding, Night, rough_duration
 from splitbrain.harness.search.nightly.recheck import Recheck
 from splitbrain.harness.search.nightly.settings import Settings, Suite
 from splitbrain.harness.search.nightly.triage import Triage
 from splitbrain.harness.search.reproduce import corpus, exact_form
 from splitbrain.harness.search.reproduce.forms import FormName, FormState
+from splitbrain.harness.search.reproduce.trials import Kind
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Task
 from splitbrain.harness.search.sweep import pool, positions
 from splitbrain.harness.search.sweep.loop import run_tasks, unique_label
@@ -88,7 +89,10 @@ class NightContext:
     def finish(self) -> None:
         self._write_evidence()
         for recheck in self.rechecks:
-            recheck.finding.is_unfinished = recheck.is_unfinished and not self.confirmation
+            finding = recheck.finding
+            finding.is_unfinished = recheck.is_unfinished and not self.confirmation
+            if finding.state == "not-reproduced":
+                finding.seconds_left = sum(self._seconds_left(finding, kind) for kind in finding.kinds)
         self.night.ended = True
         self.night.seconds = time.monotonic() - self.started_s
 
@@ -240,9 +244,7 @@ class NightContext:
                 continue
             for kind in finding.kinds:
                 key = finding.suite if kind.group == "suite" else finding.name, kind.name
-                seconds = finding.seconds_left(kind) / (
-                    self.jobs if kind.is_parallel else self.sharing.width(kind.config)
-                )
+                seconds = self._seconds_left(finding, kind)
                 left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
         count = sum(count for count, _ in left.values())
         seconds = sum(seconds for _, seconds in left.values())
@@ -250,6 +252,11 @@ class NightContext:
         is_over = time.monotonic() + seconds > self.time_at(1.0)
         remark = ", more than --budget allows" if is_over else ""
         return f"{counted(count, 'more rerun')} must pass, which at a first guess takes {duration}{remark}"
+
+    def _seconds_left(self, finding: Finding, kind: Kind) -> float:
+        """Estimate the wall time of a failure's missing trials of one kind."""
+        at_once = self.jobs if kind.is_parallel else self.sharing.mean_width(kind.config)
+        return finding.worker_seconds_left(kind) / at_once
 
     def _write_evidence(self) -> None:
         """Save the record of each failure that was rechecked or seen, if it has changed since it was last written."""

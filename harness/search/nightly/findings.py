@@ -88,6 +88,7 @@ class Finding:
         details: how its plan was made smaller. A screen leaves them out.
         entry: the key of `[accept]` that applies to it, also in `confirm`, where it is not `accepted`.
         is_unfinished: it fails, and the nightly run has ended before its best plan was shrunk and measured.
+        seconds_left: the wall time that its missing trials will take, once the nightly run has ended.
     """
 
     suite: str
@@ -113,6 +114,7 @@ class Finding:
     is_unfinished: bool = False
     story_dir: str | None = None
     details: list[str] = field(default_factory=list)
+    seconds_left: float = 0.0
 
     @property
     def report_dir(self) -> str | None:
@@ -181,7 +183,7 @@ class Finding:
         is_fixed = self.saved is not None and self.saved.failure.state == "fixed"
         return 0 if is_fixed else max(0, self.quotas[kind.name] - self.passed(kind))
 
-    def seconds_left(self, kind: Kind) -> float:
+    def worker_seconds_left(self, kind: Kind) -> float:
         """Estimate the time that one worker needs for the missing trials of a kind."""
         if self.saved is None:
             return 0.0
@@ -259,11 +261,10 @@ class Finding:
         passed, left = self.evidence.clean, self.needed - self.evidence.clean
         if not left:  # something else keeps it open, such as a new failure of its suite
             return f"{counted(passed, 'rerun')} passed"
-        duration = rough_duration(sum(map(self.seconds_left, self.kinds)))
-        return (
-            f"no rerun has failed; {passed} of the {self.needed} that are needed have run, and the other {left} will "
-            f"take about {duration} on one core"
-        )
+        progress = f"no rerun has failed; {passed} of the {self.needed} that are needed have run"
+        if not self.seconds_left:
+            return progress
+        return f"{progress}, and the other {left} will take about {rough_duration(self.seconds_left)}"
 
     @property
     def _how_fixed(self) -> str:

@@ -50,6 +50,7 @@ CPU_SHARE, MEMORY_SHARE = 0.9, 0.5  # of the machine, for all runs together
 CALM_SHARE, CALM_S = 0.7, 2.0  # the use of the cores, and the time since it was higher or a run has started
 BUSY_SHARE, LATE_S = 0.95, 5.0  # half of the shortest stall that fails a run
 SAMPLE_S = 0.4
+COUNTS_KEPT = 200  # of the runs in flight, which are counted about twice a second
 
 R = TypeVar("R")  # what a worker returns
 
@@ -74,6 +75,7 @@ class Sharing:
         self._jobs, self._say = jobs, say
         self._widths: dict[object, int] = {}  # by `_system`
         self._running: dict[int, _Run] = {}
+        self._counts_in_flight: deque[int] = deque([1], maxlen=COUNTS_KEPT)
         self._repeats: deque[Task] = deque()
         self._load: Load | None = None
         self._busy_s = 0.0  # for how long the machine has had no idle time
@@ -86,13 +88,21 @@ class Sharing:
 
     def width(self, config: Config) -> int:
         """Return how many runs with these settings may be in flight."""
+        return self._known_width(config) or 1
+
+    def mean_width(self, config: Config) -> float:
+        """Return how many runs were lately in flight. On a busy machine that is well below their `width`."""
+        return min(self.width(config), statistics.fmean(self._counts_in_flight))
+
+    def _known_width(self, config: Config) -> int | None:
+        """Return the width of a system; None until its first run has been measured."""
         system = _system(config)
         if system not in self._widths:
             if self._jobs == 1 or not registry.can_share(config, is_requested=self._jobs is not None):
                 self._widths[system] = 1
             elif self._jobs is not None:
                 self._widths[system] = self._jobs
-        return self._widths.get(system, 1)
+        return self._widths.get(system)
 
     def results(
         self,
@@ -109,8 +119,7 @@ class Sharing:
 
     def reruns(self, config: Config, run: Execute | None = None) -> Reruns | None:
         """Return the `Reruns` for plans with these settings; None if those always run one at a time."""
-        self.width(config)
-        if config.repeatability != "statistical" or self._widths.get(_system(config)) == 1:
+        if config.repeatability != "statistical" or self._known_width(config) == 1:
             return None
         return functools.partial(self._reruns, run)
 
@@ -147,6 +156,7 @@ class Sharing:
     ) -> Generator[tuple[Task, R], None, None]:
         def sample_and_idle() -> None:
             self._sample()
+            self._counts_in_flight.append(len(self._running))
             idle()
 
         self._running.clear()

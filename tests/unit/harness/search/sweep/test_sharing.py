@@ -56,8 +56,9 @@ class Machine:
             Task(Prepared(Config(system="etcd", cluster=cluster)), seed, deadline=Deadline(100))
             for seed, cluster in enumerate(clusters)
         )
-        workers = sharing.Sharing(jobs, self.said.append)
-        return {one.seed: one for one in workers.results(tasks, work=work, failed=None, idle=lambda: None)}
+        self.workers = sharing.Sharing(jobs, self.said.append)
+        results = self.workers.results(tasks, work=work, failed=None, idle=lambda: None)
+        return {one.seed: one for one in results}
 
 
 @pytest.mark.parametrize(
@@ -82,6 +83,13 @@ def test_the_start_of_nodes_delays_the_next_run_and_does_not_lower_the_number(mo
     machine = Machine(monkeypatch, 0.5, starting_s=2)
     machine.run()
     assert (machine.most, machine.most_starting) == (3, 1)
+
+
+def test_estimates_count_the_runs_that_were_really_in_flight(monkeypatch):
+    machine, config = Machine(monkeypatch, 0.1, starting_s=8), Config(system="etcd", cluster="local")
+    machine.run()
+    assert machine.workers.width(config) == 8
+    assert 12 * 20 / machine.workers.mean_width(config) == pytest.approx(machine.now_s, rel=0.05)
 
 
 @pytest.mark.parametrize("cluster", ["ssh", "external", "compose"])
