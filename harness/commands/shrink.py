@@ -80,7 +80,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 class _Budget(NamedTuple):
-    """The monotonic times at which the search and the whole command end. Both are infinite if the search sets its own."""
+    """The monotonic times at which the search and the command end; infinite if the search sets its own."""
 
     search_end_s: float
     end_s: float

@@ -165,9 +165,9 @@ class Slow(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="slow"):
 
 
 class Crash(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="crash"):
-    """A fault that kills each process when it next reaches `point` in its work, such as `before-sync`.
+    """A fault that kills each process when it next reaches `point` in its work, and restarts it when the fault heals.
 
-    The process is restarted when the fault heals. `nemesis.target.CrashPoint` lists the points.
+    The points are `before-sync`, `after-sync`, `snapshot` and `membership`.
     """
 
     point: CrashPoint
