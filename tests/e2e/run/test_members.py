@@ -253,10 +253,14 @@ def test_snapshots_trigger_faults_although_the_leader_pipelines_its_entries(tmp_
     config = Config(cluster="virtual", store=str(tmp_path))
     sweep = prepare(Resolved(config, ("cluster",)), "campaign", variation="search")
     kind = next(kind for kind in sweep.kinds() if kind.name == "interrupted-snapshots")
-    result = run_task(Task(sweep, kind.offsets[0], keep=False))
-    assert result.valid == "valid"
-    kill = "kill on the event `snapshot-receiving`"
-    assert result.exercise.fired[kill] > result.exercise.unaimed.get(kill, 0)
+    plan = Task(sweep, kind.offsets[0]).draw()
+    waiting = {event.id for event in plan.faults if event.when and event.when.after == "snapshot-receiving"}
+    run = splitbrain.run(plan)
+    assert run.valid == "valid"
+    faults = json.loads((run.directory / files.RESULTS).read_text())["fault_events"]
+    # A fault that is injected at its deadline has no trigger in its pinned form.
+    triggered = {fault["id"].partition(".")[0] for fault in faults if "when" in fault.get("pinned", ())}
+    assert waiting & triggered
 
 
 @pytest.mark.parametrize(
