@@ -6,6 +6,8 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from splitbrain.checkers.history.assumptions import field_options
+
 if TYPE_CHECKING:
     from splitbrain.checkers.history import History, Op
 
@@ -91,3 +93,9 @@ class Origin:
     ungrouped: History | None = None
     has_statements: bool = False
     statement_facts: StatementFacts = NO_FACTS
+
+    def renaming(self, old: str, new: str) -> str:
+        """Return the advice on how to give an operation another name."""
+        if not self.name_field:
+            return f"record it as {new}"
+        return f"give {field_options([f'f={self.name_field}:{old}={new}'])}"

@@ -327,7 +327,8 @@ def ask_about_field(questions: Questions, path: str, values: Sequence[Any], wher
         else ""
     )
     subject = f'the field "{path}" (such as {_shown(values[0])} on {where})'
-    if questions.unknown_fields and path not in questions.unknown_fields:
+    alike = [other for other in questions.unknown_fields if not whole or other.startswith(f"{group}.")]
+    if alike and path not in alike:
         questions.ask(path, f"likewise {subject}")
     questions.ask(
         path,

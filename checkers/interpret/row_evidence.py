@@ -24,11 +24,11 @@ What the log has too little data to check becomes an `Assumption`, which ``--str
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from math import inf
 from typing import Any
 
-from splitbrain.checkers.history import DELETE_RANGE, SCAN
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, History
 from splitbrain.checkers.history.assumptions import (
     VALID,
     Alternative,
@@ -86,12 +86,13 @@ def deletes_return_counts(calls: Sequence[Call], declared: Collection[str]) -> b
 
 
 class RowEvidence:
-    """The writes and deletes of one log, by key. `initial` is from ``--initial``, and `declared` from ``--assume``."""
+    """The writes and deletes of one log, by key."""
 
-    def __init__(self, statements: Sequence[Statement], initial: Any, declared: Collection[str]) -> None:
+    def __init__(self, statements: Sequence[Statement], history: History) -> None:
         self._statements = statements
-        self._declared = declared
-        self._changes = RowChanges(statements, initial)
+        self._origin = history.origin
+        self._declared = declared = history.ignored  # from --assume
+        self._changes = RowChanges(statements, history.initial)
         self._duplicates = list(self._changes.duplicate_inserts())
 
         #: The updates without a count of rows that may have found no row.
@@ -219,7 +220,8 @@ class RowEvidence:
             return []
         if statement.verb == UPDATE and not self._updates_need_rows:
             exact = Alternative((assume_field(EXACT_COUNTS),), meaning="if an update creates no row")
-            self._doubt(statement, "updates", "rename it if it may, as in --field f=op:update=upsert", exact)
+            remedy = f"{self._origin.renaming(UPDATE, 'upsert')} if an update may create one"
+            self._doubt(statement, "updates", remedy, exact)
             return []
 
         if not changes.has_ordered_keys or key == "":

@@ -157,7 +157,7 @@ class Grouping:
         groups = groups_of(self._history, self._calls, list(map(self._tag, self._calls)))
         statements_by_group = [self._statements(group, positions) for group in groups]
         all_statements = list(chain.from_iterable(statements_by_group))
-        evidence = RowEvidence(all_statements, self._history.initial, self._history.ignored)
+        evidence = RowEvidence(all_statements, self._history)
         has_transactions = False
 
         for group, recorded in zip(groups, statements_by_group, strict=True):
@@ -298,12 +298,11 @@ class Grouping:
             has_steps = call.status == "ok" and call.key is None and is_transaction(call.result)
             if has_steps:  # its result is already a list of steps
                 return list(call.result)
+            origin = self._history.origin
             renaming = (
-                f"if the field op holds the names, give --field f=op:{call.f}=select_for_update if it reads a row and "
-                f"locks it, or --field f=op:{call.f}=write if it changes a row"
+                f"{origin.renaming(call.f, 'select_for_update')} if it reads a row and locks it, or "
+                f"{origin.renaming(call.f, 'write')} if it changes a row"
             )
-            if self._history.format == "memory":
-                renaming = "have the converter or the recording code return one of those as its f"
             raise error_at(
                 self._history,
                 call,

@@ -45,7 +45,7 @@ def unread_fields(
         is_on_a_range = word(layout.row(cells[shape], "").get("f")) in RANGE_NAMES
         if is_constant and not is_parameter(path):
             yield name
-        elif is_on_a_range and isinstance(values[0], str | int):
+        elif is_on_a_range and outer not in RESPONSES and isinstance(values[0], str | int):
             questions.unknown_fields.append(path)
             ask_about_end(questions, path, records.where(shape))
         else:

@@ -186,6 +186,8 @@ def test_the_count_of_a_range_is_named_and_leaves_the_other_counts_checked(layou
 def test_no_condition_explains_a_count_of_1(layout):
     log = [*SETUP, *txn(op("delete", 1)), *txn(op("update", 1, 11, rows=1))]
     assert verdict_of(log, layout, fields=["assume=hidden-conditions"]).valid == "invalid"
+    with pytest.raises(HistoryError, match="--field f=f:update=upsert"):
+        verdict_of(log, layout)
     assert verdict_of(log, layout, fields=["f=f:update=upsert"]).valid == "valid"
 
 

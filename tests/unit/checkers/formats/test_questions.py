@@ -198,6 +198,15 @@ def test_all_questions_come_in_one_message():
     assert validity(log, fields=["ignore=pod,lane", "assume=zero-is-absent", "absent=E17"]) == "valid"
 
 
+@pytest.mark.parametrize(("seen", "verdict"), [(1, "valid"), (2, "invalid")])
+def test_the_rows_of_a_scan_in_its_output_are_offered_as_its_result(seen, verdict):
+    log = in_turn(op("put", 1, key="k1", pod="a"), op("scan", key="k", output={"k1": seen}, pod="b"))
+    with pytest.raises(AmbiguousHistoryError, match="--field result=output if") as question:
+        check(log)
+    assert "scan_end" not in str(question.value)
+    assert validity(log, fields=["ignore=pod", "result=output"]) == verdict
+
+
 def test_a_timestamp_beside_a_duration_may_be_either_end():
     log = [
         {"client": 0, "op": "put", "value": 1, "timestamp_ms": 10, "duration_ms": 5},
