@@ -20,7 +20,7 @@ import re
 import shlex
 import shutil
 import sys
-from collections import Counter, deque
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
@@ -33,8 +33,8 @@ SLOWDOWN = 3
 #: About what a command needs to start. It counts towards each time, so that milliseconds decide nothing.
 START_S = 0.25
 VERDICTS = {0: "valid", 1: "invalid", 2: "unknown"}
-QUESTION = 254
-ANSWERS_MAX = 40  # tried for one input
+UNKNOWN, QUESTION = 2, 254
+ANSWERS_MAX = 200  # tried for one input
 #: An option that a question prints, with its value.
 ANSWER = re.compile(r"(--(?:field|assume|model|initial|order|format)) ('[^']*'|[^\s,;)]*[^\s,;).:])")
 RIGHT, ANSWERED, NEWLY_ANSWERED = (
@@ -91,17 +91,19 @@ def compare(drawn, folder, checkout, release):
     elif has_right_answer(drawn, now, lambda answers: run(checkout, answers)):
         kind = ANSWERED if earlier.code == QUESTION else NEWLY_ANSWERED
     else:
-        kind = DEAD_END
+        kind = UNDECIDED if earlier.code == UNKNOWN else DEAD_END  # too short a history has no verdict
     return Result(kind, drawn, folder, {checkout.name: now, release.name: earlier})
 
 
 def has_right_answer(drawn, question, run_with):
     """Whether the options that a question prints lead to the right verdict, perhaps through further questions."""
-    questions = deque([((), question)])
+    questions = [((), question)]
     tried = set()
     while questions:
-        given, question = questions.popleft()
-        for option, value in ANSWER.findall(question.output):
+        questions.sort(key=lambda pair: -len(pair[1].output))
+        given, question = questions.pop()  # the one that leaves least open
+        # Only the user knows the first rows. Those of a drawn history are none.
+        for option, value in ANSWER.findall(question.output.replace("with --initial)", "--initial {} ")):
             answers = (*given, (option, value.strip("'")))
             if frozenset(answers) in tried or len(tried) == ANSWERS_MAX:
                 continue
@@ -110,7 +112,7 @@ def has_right_answer(drawn, question, run_with):
             if drawn.is_right(outcome.code):
                 return True
             if outcome.code == QUESTION:
-                questions.appendleft((answers, outcome))
+                questions.append((answers, outcome))
     return False
 
 
