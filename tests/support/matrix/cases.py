@@ -80,6 +80,7 @@ NEEDS = {
         ],
     },
     ("driver", "HasClientRoles"): {"nodes": [3]},
+    ("setting", "liveness = true"): {"nodes": [1, 2]},  # the majority must include the fixed primary
     ("command", "run"): {"budget": [""], "accepts": [False]},
 }
 #: A deadline is at least ten seconds away, and is then tested once a second. Any machine would finish these runs first.
