@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -42,6 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Exit with 0 if all these failures are fixed, with 1 if one still fails, and otherwise with 2."""
+    started_s = time.monotonic()
     pool.job_count(args.jobs)  # reject a bad one before anything is written
     console = Console(stderr=args.json)
     config = relocation.settings_of(args.folders, args.config, args.budget)
@@ -55,7 +57,8 @@ def main(args: argparse.Namespace) -> int:
     )
     with locked(config.artifacts), ProgressLine(console) as progress:
         config = replace(config, suites=suites)
-        result = night.confirm(config, {folder.name for folder in selected}, args.jobs, progress)
+        names = {folder.name for folder in selected}
+        result = night.confirm(config, names, args.jobs, progress, spent_s=time.monotonic() - started_s)
     console.show_sections(plain_text.sections(result))
     if result.findings or result.problems:
         options = [] if args.config is None else ["--config", str(args.config)]

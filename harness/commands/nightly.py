@@ -69,6 +69,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Lock the artifacts directory, perform the nightly run, and write its reports."""
+    started_s = time.monotonic()
     if args.seed is not None and not 0 <= args.seed <= MAX_SEED:
         raise ConfigError(f"seed is {args.seed}; give a whole number from 0 to {MAX_SEED}")
     pool.job_count(args.jobs)  # reject a bad one before anything is written
@@ -82,7 +83,7 @@ def main(args: argparse.Namespace) -> int:
     settings.prepare_clusters(nightly_settings.suites)
     with locked(nightly_settings.artifacts):
         reports.prepare(nightly_settings.artifacts)
-        return _run_and_report(args, nightly_settings)
+        return _run_and_report(args, nightly_settings, started_s)
 
 
 @contextlib.contextmanager
@@ -101,8 +102,8 @@ def locked(artifacts: Path) -> Iterator[None]:
         yield
 
 
-def _run_and_report(args: argparse.Namespace, config: Settings) -> int:
-    console, started_s = Console(stderr=args.json), time.monotonic()
+def _run_and_report(args: argparse.Namespace, config: Settings, started_s: float) -> int:
+    console = Console(stderr=args.json)
 
     def save(night: Night) -> None:
         night.left_behind = entries()
@@ -121,7 +122,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings) -> int:
         ProgressLine(console) as progress,
         left_behind.listed_in(config.artifacts / left_behind.FILE) as entries,
     ):
-        result = night.run(config, seed, args.jobs, progress, save)
+        result = night.run(config, seed, args.jobs, progress, save, spent_s=time.monotonic() - started_s)
     # Record the arguments with which this nightly run can be repeated.
     options = [word for name in args.suite for word in ("--suite", name)]
     if args.shard:

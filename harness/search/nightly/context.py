@@ -76,7 +76,7 @@ class NightContext:
         self.triage = Triage(settings, self.rechecks)
         self.recheck_runs = 0
         self.confirmation = ""
-        self.started_s = time.monotonic()
+        self.started_s = time.monotonic() - night.seconds
         self.budget = TimeBudget(self.time_at(1.0))
         self.jobs, self._save = pool.job_count(jobs), save
         self.sharing = Sharing(jobs, self._note)

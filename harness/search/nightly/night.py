@@ -83,7 +83,12 @@ Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, a
 
 
 def run(
-    settings: Settings, seed: int, jobs: int | None, display: Display, save: Save = lambda _night: None
+    settings: Settings,
+    seed: int,
+    jobs: int | None,
+    display: Display,
+    save: Save = lambda _night: None,
+    spent_s: float = 0.0,
 ) -> Night:
     """Perform a nightly run and return its results; after Ctrl-C, the results so far.
 
@@ -93,28 +98,28 @@ def run(
         jobs: how many runs are in flight, if the user has said so.
         display: shows the progress.
         save: writes the reports; called periodically.
+        spent_s: how much of the budget the command has already used, such as for building images.
     """
-    return _perform(_NightRunner.run, settings, seed, jobs, display, save)
+    context = NightContext(settings, _new_night(settings, seed, spent_s), jobs, display, save)
+    return _perform(_NightRunner.run, context)
 
 
-def confirm(settings: Settings, names: Collection[str], jobs: int | None, display: Display) -> Night:
-    """Recheck the saved failures with these names, until each is fixed or fails again."""
-    return _perform(lambda runner: runner.confirm(names), settings, 0, jobs, display, lambda _night: None)
-
-
-def _perform(
-    phases: Callable[[_NightRunner], None],
-    settings: Settings,
-    seed: int,
-    jobs: int | None,
-    display: Display,
-    save: Save,
+def confirm(
+    settings: Settings, names: Collection[str], jobs: int | None, display: Display, spent_s: float = 0.0
 ) -> Night:
+    """Recheck the saved failures with these names, until each is fixed or fails again."""
+    context = NightContext(settings, _new_night(settings, 0, spent_s), jobs, display, lambda _night: None)
+    return _perform(lambda runner: runner.confirm(names), context)
+
+
+def _new_night(settings: Settings, seed: int, spent_s: float) -> Night:
     started = dt.datetime.now(dt.UTC).isoformat(timespec="seconds")
-    night = Night(
-        seed, started, list(map(SuiteCampaign, settings.suites)), commit=checkout_commit(settings.folder)
-    )
-    context = NightContext(settings, night, jobs, display, save)
+    campaigns = list(map(SuiteCampaign, settings.suites))
+    return Night(seed, started, campaigns, seconds=spent_s, commit=checkout_commit(settings.folder))
+
+
+def _perform(phases: Callable[[_NightRunner], None], context: NightContext) -> Night:
+    night = context.night
     try:
         phases(_NightRunner(context))
     except KeyboardInterrupt:

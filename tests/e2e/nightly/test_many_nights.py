@@ -612,6 +612,14 @@ def test_seeds_on_real_time_use_the_budget_that_no_failure_needs(project, cluste
     assert project.night(budget="200s").seconds == end_s
 
 
+def test_the_time_for_building_images_is_part_of_the_budget(project):
+    project.cluster, project.runs = "local", 1000
+    whole = night.run(project._start(budget="200s"), 1, 1, Mock())
+    rest = night.run(project._start(budget="200s"), 1, 1, Mock(), spent_s=100)
+    assert 180 < rest.seconds <= 200
+    assert rest.campaigns[0].tally.seeds < 0.6 * whole.campaigns[0].tally.seeds
+
+
 @pytest.mark.parametrize(("budget", "is_said"), [("5s", True), ("60s", False)])
 def test_a_night_says_at_its_start_that_its_budget_is_too_short(project, budget, is_said):
     project.cluster, display = "local", Mock()
