@@ -89,7 +89,9 @@ class Examiner:
                     self._shrink(recheck, step, seconds)
                     least_s = 0.0  # one timeline is enough for the report
         for position, recheck in enumerate(rechecks):
-            if position < SHRUNK_LATE_MAX or time.monotonic() < self._context.time_at(1.0):
+            # On real time, even the shortest run takes seconds to start and to remove its nodes.
+            may_be_late = position < SHRUNK_LATE_MAX and trials.is_parallel(recheck.saved.plan.config)
+            if may_be_late or time.monotonic() < self._context.time_at(1.0):
                 self.try_without_faults(recheck)
 
     def try_without_faults(self, recheck: Recheck) -> None:

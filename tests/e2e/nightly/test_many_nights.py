@@ -612,6 +612,18 @@ def test_seeds_on_real_time_use_the_budget_that_no_failure_needs(project, cluste
     assert project.night(budget="200s").seconds == end_s
 
 
+@pytest.mark.parametrize(("cluster", "is_tried"), [("virtual", True), ("local", False)])
+def test_no_try_without_faults_begins_on_real_time_after_the_budget(project, cluster, is_tried):
+    project.cluster, project.bugs, project.options = (
+        cluster,
+        {"panic"},
+        "recovery_s = 0\nfault_interval_s = 1",
+    )
+    project._spend = lambda seconds, spend=project._spend: spend(2 * seconds)
+    project.night(budget="1s")
+    assert any(task.plan and not task.plan.faults for task in project.tasks) is is_tried
+
+
 def test_the_time_for_building_images_is_part_of_the_budget(project):
     project.cluster, project.runs = "local", 1000
     whole = night.run(project._start(budget="200s"), 1, 1, Mock())
