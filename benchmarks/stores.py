@@ -405,10 +405,9 @@ class Log(Store):
         if f == self.fs[0]:
             self.messages.append(value)
             return [len(self.messages), value] if f == "send" else [value, len(self.messages)]
-        start, self.positions[process] = (
-            self.positions.get(process, max(0, len(self.messages) - 9)),
-            len(self.messages),
-        )
+        # Somebody must see every message, so only later consumers begin near the end.
+        start = self.positions.get(process, max(0, len(self.messages) - 9) if self.positions else 0)
+        self.positions[process] = len(self.messages)
         new = list(enumerate(self.messages[start:], start + 1))
         if f == "poll":
             return {"k": new}
