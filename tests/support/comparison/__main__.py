@@ -36,7 +36,7 @@ VERDICTS = {0: "valid", 1: "invalid", 2: "unknown"}
 UNKNOWN, QUESTION = 2, 254
 ANSWERS_MAX = 200  # tried for one input
 #: An option that a question prints, with its value.
-ANSWER = re.compile(r"(--(?:field|assume|model|initial|order|format)) ('[^']*'|[^\s,;)]*[^\s,;).:])")
+ANSWER = re.compile(r"(--(?:field|assume|model|initial|order|format)) ('[^']*'|[^\s;)]*[^\s,;).:])")
 RIGHT, ANSWERED, NEWLY_ANSWERED = (
     "right",
     "right after a question, as in the release",
@@ -95,13 +95,18 @@ def compare(drawn, folder, checkout, release):
     return Result(kind, drawn, folder, {checkout.name: now, release.name: earlier})
 
 
+def roles_in(answers):
+    """Count the answers that give a field a role. Most columns have none, so few of these are right."""
+    return sum(option == "--field" and not value.startswith("ignore=") for option, value in answers)
+
+
 def has_right_answer(drawn, question, run_with):
     """Whether the options that a question prints lead to the right verdict, perhaps through further questions."""
     questions = [((), question)]
     tried = set()
     while questions:
-        questions.sort(key=lambda pair: -len(pair[1].output))
-        given, question = questions.pop()  # the one that leaves least open
+        questions.sort(key=lambda pair: (roles_in(pair[0]), len(pair[1].output)), reverse=True)
+        given, question = questions.pop()
         # Only the user knows the first rows. Those of a drawn history are none.
         for option, value in ANSWER.findall(question.output.replace("with --initial)", "--initial {} ")):
             answers = (*given, (option, value.strip("'")))
