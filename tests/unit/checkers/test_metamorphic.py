@@ -295,8 +295,8 @@ def test_the_arrangement_of_a_log_and_the_wording_of_errors_do_not_matter(tmp_pa
             for number, (files, is_clear) in enumerate(rearrangements(rng, rows_of(operations))):
                 if number == RENUMBERED and ("checkers" in options or touch(operations)):
                     continue  # then it matters which operations are of one process
-                if expected == "invalid" and len(files) > 1 and touch(operations):
-                    continue  # only the lines of one file order two events with the same time
+                if expected == "invalid" and (len(files) > 1 or not is_clear) and touch(operations):
+                    continue  # only the original lines order two events with the same time
                 found = outcome(write, *files)
                 assert found != opposite, (seed, layout, number)
                 assert found == expected or not (is_clear and expected == "valid"), (seed, layout, number)
