@@ -68,7 +68,10 @@ DESIGNS = (
         "tests/support/defective_store.py",
         ("OneNode",),
         FAULTY,
-        (("--fault kill --time-limit 15",), tuple(f"--system-option defect={name}" for name in DEFECTS)),
+        (
+            ("--fault kill --time-limit 15 --keys 8",),  # a write to the only key could hide each loss
+            tuple(f"--system-option defect={name}" for name in DEFECTS),
+        ),
     ),
     Design(
         PROTOCOLS, ("Abd", "Paxos", "Lease"), CORRECT, (ANY, ("--nodes 3", "--nodes 5")), PROTOCOL_SERVERS
