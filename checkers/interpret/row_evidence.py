@@ -24,7 +24,7 @@ What the log has too little data to check becomes an `Assumption`, which ``--str
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from math import inf
 from typing import Any
 
