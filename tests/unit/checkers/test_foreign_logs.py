@@ -97,13 +97,13 @@ def test_a_missed_commit_is_named_beside_a_pass(converted, reader, seen, models)
     assert re.findall(r"--model (\S+) forbids it", output) == models
 
 
-def test_advice_on_a_converted_statement_names_the_converter(converted):
+def test_advice_on_a_converted_statement_offers_no_option_for_a_field(converted):
     _, output = converted(
         transaction("a", f="write", key=1, value=1) + transaction("a", f="count", result=1),
         "--model",
         "serializable",
     )
-    assert "have the converter" in output
+    assert "record it as write" in output
     assert "--field" not in output
 
 
