@@ -84,7 +84,8 @@ NAMED_ASSUMPTIONS = {
         "exact-counts", "an update or delete that changed no row found none, and such an insert found one"
     ),
     "hidden_conditions": NamedAssumption(
-        "hidden-conditions", "a statement may change no row for a reason that the log omits"
+        "hidden-conditions",
+        "a statement may change no row for a reason that the log omits, and an update creates none",
     ),
     "unique_inserts": NamedAssumption("unique-inserts", "an insert must fail if its row exists"),
     "replacing_inserts": NamedAssumption("replacing-inserts", "an insert may replace a row"),

@@ -90,7 +90,7 @@ class RowEvidence:
 
     def __init__(self, statements: Sequence[Statement], history: History) -> None:
         self._statements = statements
-        self._origin = history.origin
+        self._upsert_remedy = f"{history.origin.renaming(UPDATE, 'upsert')} if an update may create its row"
         self._declared = declared = history.ignored  # from --assume
         self._changes = RowChanges(statements, history.initial)
         self._duplicates = list(self._changes.duplicate_inserts())
@@ -131,7 +131,8 @@ class RowEvidence:
     def _can_require_row(self, statement: Statement) -> bool:
         """Whether the checkers know every row that the statement may have found. If not, that is noted."""
         if self._changes.may_be_older_than_log(statement):
-            self._leave_unchecked(statement, GIVE_INITIAL_ROWS)
+            other = f"{self._upsert_remedy}, or " if statement.verb == UPDATE else ""
+            self._leave_unchecked(statement, other + GIVE_INITIAL_ROWS)
             return False
         if self._changes.may_hold_null(statement):
             if not self._changes.surely_exists(statement):
@@ -220,8 +221,7 @@ class RowEvidence:
             return []
         if statement.verb == UPDATE and not self._updates_need_rows:
             exact = Alternative((assume_field(EXACT_COUNTS),), meaning="if an update creates no row")
-            remedy = f"{self._origin.renaming(UPDATE, 'upsert')} if an update may create one"
-            self._doubt(statement, "updates", remedy, exact)
+            self._doubt(statement, "updates", self._upsert_remedy, exact)
             return []
 
         if not changes.has_ordered_keys or key == "":

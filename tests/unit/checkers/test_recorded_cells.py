@@ -191,6 +191,13 @@ def test_no_condition_explains_a_count_of_1(layout):
     assert verdict_of(log, layout, fields=["f=f:update=upsert"]).valid == "valid"
 
 
+def test_a_row_that_the_log_never_inserts_may_be_older_or_made_by_its_update(layout):
+    log = [*SETUP, *txn(op("update", 3, 30, rows=1)), *txn(select(3, 30))]
+    with pytest.raises(HistoryError, match=r"--field f=f:update=upsert .* with --initial"):
+        verdict_of(log, layout, strict=True)
+    assert verdict_of(log, layout, fields=["f=f:update=upsert"], strict=True).valid == "valid"
+
+
 @pytest.mark.parametrize(
     "log",
     [
