@@ -104,6 +104,21 @@ def test_a_leader_needs_the_votes_of_a_majority():
     )
 
 
+@pytest.mark.parametrize(
+    ("states", "is_enough"),
+    [
+        ([(2, None), (3, "n3")], True),
+        ([(3, None)], True),
+        ([(2, None)], False),
+        ([(2, "n4"), (3, None)], False),
+    ],
+)
+def test_a_later_term_on_disk_stands_for_a_vote_that_it_overtook_before_the_write(states, is_enough):
+    promises = written(2, 2, "n1", "n2")
+    promises.confirmed("n3", [SaveHardState(*state) for state in states])
+    assert (promises.check(Core()) is None) is is_enough
+
+
 def test_only_entries_of_the_own_term_are_committed_by_counting():
     promises, core = written(1, 1, "n1", "n2", "n3", "n4", "n5"), Core()
     assert promises.check(core) is None

@@ -17,6 +17,8 @@ Rules of this module
     2. The state that a node recovers at startup counts as durable, whether or not its sync was confirmed.
     3. A joint configuration needs both majorities. A commit may itself make the leader move to the next configuration,
        so a majority of the configuration at the previous check is accepted too.
+    4. A node that votes and reaches a later term before its next write saves only that term. This counts as the vote,
+       because the node can never vote in the earlier term again.
 """
 
 from __future__ import annotations
@@ -44,7 +46,8 @@ class Promises:
         # node -> index -> the term of the entry on its disk
         self._on_disk: defaultdict[str, dict[int, int]] = defaultdict(dict)
         self._overwritten: set[tuple[str, int, int]] = set()  # node, index and term of overwritten entries
-        self._votes: dict[tuple[int, str], set[str]] = {}  # (term, candidate) -> voters
+        self._votes: dict[tuple[str, int], set[str]] = {}  # (voter, term) -> candidates
+        self._terms: defaultdict[str, int] = defaultdict(int)  # node -> the highest term that it has synced
         self._started: set[str] = set()  # nodes that have not been checked since they started
         # leader -> its term, commit index, configuration and that configuration's index, at its previous check
         self._previous: dict[str, tuple[int, int, Config, int]] = {}
@@ -82,8 +85,10 @@ class Promises:
                     self._note_entry(name, on_disk, entry.index, entry.term)
             elif isinstance(record, SaveSnapshot):
                 self._note_entry(name, on_disk, record.snapshot.index, record.snapshot.term)
-            elif isinstance(record, SaveHardState) and record.voted_for is not None:
-                self._votes.setdefault((record.term, record.voted_for), set()).add(name)
+            elif isinstance(record, SaveHardState):
+                self._terms[name] = max(self._terms[name], record.term)
+                if record.voted_for is not None:
+                    self._votes.setdefault((name, record.term), set()).add(record.voted_for)
 
     def _note_entry(self, name: str, on_disk: dict[int, int], index: int, term: int) -> None:
         known_term = on_disk.setdefault(index, term)
@@ -110,9 +115,12 @@ class Promises:
         return self._on_disk[name].get(index) == term or (name, index, term) in self._overwritten
 
     def voters_for(self, candidate: str, term: int, names: Sequence[str]) -> list[str]:
-        """Return those of `names` that have synced a vote for the candidate in this term."""
-        votes = self._votes.get((term, candidate), ())
-        return [name for name in names if name in votes]
+        """Return those of `names` whose disks back a vote for the candidate in this term."""
+        return [name for name in names if self._backs(name, candidate, term)]
+
+    def _backs(self, name: str, candidate: str, term: int) -> bool:
+        votes = self._votes.get((name, term))
+        return candidate in votes if votes else self._terms[name] > term
 
     def check(self, core: Core) -> InvariantViolation | None:
         """Check a node after an event, and return a violation or None."""
