@@ -53,7 +53,7 @@ def own_results(history: History, f: str) -> Iterator[Op]:
     yielded, wanted = 0, 8
     while True:
         positions = pairs.distinct_results(pairs.table.words.number_of(f), wanted)
-        for position in positions[yielded:]:
+        for position in sorted(positions[yielded:]):  # in the order of completions, as above
             if is_exact or not Answer(_invocation_of(history, position), history.lines[position]).is_silent:
                 yield history.lines[position]
         if len(positions) < wanted:
