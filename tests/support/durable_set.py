@@ -30,4 +30,6 @@ class DurableSet(splitbrain.System):
 
     def _request(self, db, *request):
         print(json.dumps(request), file=db, flush=True)
-        return json.loads(db.readline())
+        if not (line := db.readline()):
+            raise ConnectionResetError("the server closed the connection")
+        return json.loads(line)

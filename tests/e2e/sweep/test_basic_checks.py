@@ -28,7 +28,7 @@ def statuses(summary):
 @pytest.mark.parametrize(
     ("bug", "check", "signature"),
     [
-        pytest.param("early-ack", "isolated-leader", "linearizable", marks=pytest.mark.long),
+        pytest.param("early-ack", "pending-writes", "linearizable", marks=pytest.mark.long),
         pytest.param("self-twice", "isolated-leader", "linearizable", marks=pytest.mark.long),
         ("ack-by-index", "pending-writes", "linearizable"),
         ("no-disk", "restart", "linearizable: lost write"),
@@ -51,7 +51,7 @@ def test_the_correct_server_passes_and_a_resumed_sweep_keeps_the_checklist(cli, 
     assert (done.returncode, summary["seeds"]) == (0, 1)
     unpassed = {name: status for name, status in statuses(summary).items() if status != "passed"}
     assert (len(statuses(summary)), unpassed) == (
-        7,
+        8,
         {"lagging-follower": "not reached"},
     )  # it has no snapshots
     assert summary["reach"]["situations"]["live-leaders-deposed"] >= 8

@@ -30,7 +30,7 @@ def check(sweep, name, *, keep=False):
 @pytest.mark.long
 def test_a_long_partition_finds_a_split_brain_and_names_no_leader(sweep_of):
     sweep = sweep_of("AllLead", "evict", rate_hz=0.3)
-    assert sweep.basic_checks()["isolated-leader"] == "the system has no leader"
+    assert sweep.basic_checks()["isolated-leader"].reason == "the system has no leader"
     result = check(sweep, "long-partition", keep=True)
     assert (result.broken, result.exercise.hints) == (("linearizable",), (EVENTUAL_HINT,))
     report = Path(result.run_dir, "report.txt").read_text().partition("to replay")[0]
@@ -139,7 +139,7 @@ def test_a_total_outage_ends_only_with_the_operator(sweep_of, adapter, valid, hi
 @pytest.mark.long
 def test_a_system_that_needs_an_operator_gets_all_other_kills(sweep_of):
     sweep = sweep_of("NeedsOperator", "operator", failover_s=1)
-    assert "operator" in sweep.basic_checks()["restart"]
+    assert "operator" in sweep.basic_checks()["restart"].reason
     result = run_task(
         Task(sweep, next(kind for kind in sweep.kinds() if kind.name == "crashes").seed_near(0))
     )

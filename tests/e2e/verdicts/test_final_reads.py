@@ -22,7 +22,7 @@ def test_a_wrong_final_state_has_the_same_signatures_at_every_recovery(cli, tmp_
         ("Registers", "register", "lost write"),
     ][seed % 2]
     system = ("--system", f"{adapters.__file__}:{adapter}", "--system-option", "bugs=freeze", "--nodes", 1)
-    load = ("--workload", workload, "--fault", "none", "--time-limit", 8, "--rate", random.choice([10, 15]))
+    load = ("--workload", workload, "--fault", "none", "--time-limit", 8, "--rate", random.choice([15, 20]))
 
     def anomalies(recovery_s):
         settings = ("--cluster", "virtual", "--keys", 1, "--seed", seed, "--recovery", recovery_s)

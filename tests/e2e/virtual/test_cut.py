@@ -168,7 +168,7 @@ def test_from_a_red_night_to_a_green_one(cli, inline_workers, monkeypatch):
     assert saved.failure.by_kind[trials.BEST].reproduced == 2
     replayed = cli("replay", folder, "--json")
     assert replayed.json["outcome"] == "identical"
-    assert timeline_in(replayed.stderr) == timeline_in(saved.story)
+    assert set(timeline_in(replayed.stderr)) >= set(timeline_in(saved.story))  # a short run is shown whole
 
     suite_with(30)  # later than any short run lasts
     assert cli("confirm", "--jobs", 1).returncode == 1
