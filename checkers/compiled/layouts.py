@@ -34,8 +34,8 @@ from splitbrain.checkers.compiled.events import (
     EventTable,
 )
 
-#: The tokens for types. None of them is the identity of a value.
-ANY_MAP, ANY_INTEGER, ANY_TEXT, ANY_LIST, ANY_PAIR, ANY_FRACTION = -5, -9, -13, -17, -21, -25
+#: The tokens for types. None of them is the identity of a value. `KEY_ALONE` is Jepsen's ``[key, null]``.
+ANY_MAP, ANY_INTEGER, ANY_TEXT, ANY_LIST, KEY_ALONE, ANY_FRACTION = -5, -9, -13, -17, -21, -25
 #: The tokens of a map that holds further fields, and of a value that was not kept.
 GROUP, SKIMMED = -29, -33
 PATHS_MAX = 1 << 24
@@ -80,7 +80,9 @@ class Layouts:
             return code if code == 4 * EMPTY_TEXT + TEXT else ANY_TEXT
         if code & 3 == LIST:
             length = self.table.length(code)
-            return self.table.identity(code) if length == 0 else ANY_PAIR if length == 2 else ANY_LIST
+            if length == 2 and self.table.element(code, 1) == NIL:
+                return KEY_ALONE
+            return self.table.identity(code) if length == 0 else ANY_LIST
         if code < 0:
             return ANY_FRACTION if code & 4 == 0 else ANY_INTEGER
         return ANY_MAP if code > FIRST_MAP else code

@@ -75,12 +75,14 @@ class Scanner:
         indexed: the number of events with an index. An event without one gets its position.
         timed: the number of events with a time.
         paths: for each distinct skimmed field, the number of the enclosing field or -1, and the code of its name.
+        seen: a bit for each of `paths` that an event had.
         filled: a bit for each of `paths` that had a value other than null or a map.
     """
 
     indexed: int
     timed: int
     paths: Vector
+    seen: int
     filled: int
     _may_skim: Any
     _logger: Bytes
@@ -100,7 +102,7 @@ class Scanner:
     _revision: int
 
     def __init__(self, lexer: Lexer, may_skim: Any) -> None:
-        self.indexed = self.timed = self.filled = self._skimmable = 0
+        self.indexed = self.timed = self.seen = self.filled = self._skimmable = 0
         self.paths, self._may_skim, self._logger = Vector(), may_skim, b"jepsen.util"
         self._lexer, self._table, self._is_edn = lexer, lexer.table, lexer.is_edn
 
@@ -203,6 +205,7 @@ class Scanner:
         self._lexer.at += 1
         if seen_fields & _REQUIRED != _REQUIRED or (not self._is_edn and self._lexer.next_byte() != NEWLINE):
             return False
+        self.seen |= self._seen_paths
         self.filled |= self._filled_paths
         self.indexed += seen_fields & _HAS_INDEX  # `_HAS_INDEX` is 1
         self.timed += 1 if seen_fields & _HAS_TIME != 0 else 0

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.compiled.arrays import Column, take
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.layout import by_path
 from splitbrain.checkers.interpret.names import CLIENT_ROLES, field_of, role_of, word
 from splitbrain.checkers.interpret.options import FieldMapping, Source
 from splitbrain.checkers.interpret.records import Record, Records
@@ -31,11 +32,11 @@ def as_operations(records: Records, mapping: FieldMapping, source: str) -> tuple
     Raises:
         HistoryError: the IDs do not pair.
     """
-    first = _named(records.shapes[0])
+    first = _named(records.shapes[0], mapping, source)
     roles = {name: _role(name, mapping) for name in first}
     if "id" not in roles.values() or {"call", "return"} <= set(roles.values()):
         return records, mapping
-    shapes = list(map(_named, records.shapes))
+    shapes = [_named(shape, mapping, source) for shape in records.shapes]
     fields = {role: _declared(role, mapping) for role in ("id", "type", "time")}
     identifiers = [name for name in first if roles[name] == "id" and all(name in shape for shape in shapes)]
     kinds = (
@@ -55,7 +56,7 @@ def as_operations(records: Records, mapping: FieldMapping, source: str) -> tuple
     are_calls = array("q", (word(kind.translate(shape[kind.path])) in CALLS for shape in shapes))
     ids = records.numbered([shape[identifier] for shape in shapes])
     calls, returns = _paired(*ids, take(are_calls, records.shape_of), records, source)
-    joined = records.joined(calls, returns, _Joiner(identifier, kind, time, mapping))
+    joined = records.joined(calls, returns, _Joiner(identifier, kind, time, mapping, source))
     sources = [_inside_groups(one) for one in mapping.sources if one.role not in fields]
     sources += [Source(role, role, {}, time.unit if time else 0) for role in ("call", "return")]
     return joined, replace(mapping, sources=tuple(sources))
@@ -69,8 +70,8 @@ def _inside_groups(source: Source) -> Source:
     return replace(source, path=source.path.replace("value", group, 1))
 
 
-def _named(record: Record) -> _Fields:
-    return {field_of(name): value for name, value in record.items()}
+def _named(record: Record, mapping: FieldMapping, source: str) -> _Fields:
+    return by_path(((field_of(name), value) for name, value in record.items()), mapping, source)
 
 
 def _declared(role: str, mapping: FieldMapping) -> Source | None:
@@ -116,15 +117,18 @@ def _paired(
 class _Joiner:
     """Makes one record of a call and its return."""
 
-    def __init__(self, identifier: str, kind: Source, time: Source | None, mapping: FieldMapping) -> None:
-        self._identifier, self._kind, self._time, self._mapping = identifier, kind, time, mapping
+    def __init__(
+        self, identifier: str, kind: Source, time: Source | None, mapping: FieldMapping, source: str
+    ) -> None:
+        self._identifier, self._kind, self._time = identifier, kind, time
+        self._mapping, self._source = mapping, source
 
     def __call__(self, call: Record, ret: Record | None, places: Sequence[int]) -> Record:
         operation, _, call_time = self._split(call, places[0])
         names_operation = any(_role(name, self._mapping) in ("f", "kind") for name in operation)
         value = operation.get("value")
         if isinstance(value, dict) and not (
-            names_operation and _named(value).keys().isdisjoint(("key", "value"))
+            names_operation and {"key", "value"}.isdisjoint(map(field_of, value))
         ):
             operation["input"] = operation.pop("value")
         elif "value" in operation:
@@ -154,7 +158,7 @@ class _Joiner:
 
     def _split(self, record: Record, place: int) -> tuple[_Fields, str, Any]:
         """Return the other fields of an event, its kind, and its time."""
-        fields = _named(record)
+        fields = _named(record, self._mapping, self._source)
         del fields[self._identifier]
         kind = word(self._kind.translate(fields.pop(self._kind.path)))
         time = place if self._time is None else fields.pop(self._time.path, None)

@@ -50,13 +50,34 @@ _REQUEST_ROLES = frozenset({"f", "key", "value"})
 _RESPONSE_ROLES = frozenset({"value", "result", "outcome", "error", "found"})
 
 
-def cells_of(record: Record, mapping: FieldMapping, whole_groups: Collection[str] = ()) -> Cells:
+def cells_of(record: Record, mapping: FieldMapping, source: str, whole_groups: Collection[str] = ()) -> Cells:
     """Return the fields of a record by their paths. The maps in `whole_groups` are values.
 
-    >>> cells_of({"Input": {"Op": 1}, "value": {"a": 2}, "meta": {"host": "h"}}, FieldMapping())
+    >>> cells_of({"Input": {"Op": 1}, "value": {"a": 2}, "meta": {"host": "h"}}, FieldMapping(), "")
     {'input.op': 1, 'value': {'a': 2}, 'meta.host': 'h'}
     """
-    return dict(_cells(record, "", mapping, whole_groups))
+    return by_path(_cells(record, "", mapping, whole_groups), mapping, source)
+
+
+def by_path(fields: Iterable[tuple[str, Any]], mapping: FieldMapping, source: str) -> Cells:
+    """Collect the fields of a record, which may spell one path in two ways, such as ``value`` and ``Value``.
+
+    Raises:
+        HistoryError: both have a value, and the field has a role.
+    """
+    cells: Cells = {}
+    for path, cell in fields:
+        if cells.get(path) is None:
+            cells[path] = cell
+        elif cell is not None and not same(cells[path], cell):
+            has_role = role_of(path) not in (None, ANNOTATION) and path not in mapping.ignored
+            if has_role or path in mapping.paths:
+                first, second = (show(freeze(value), 40) for value in (cells[path], cell))
+                raise HistoryError(
+                    f"{source}: a record spells the field {path} in two ways, and has {first} in one and {second} in "
+                    "the other: remove or rename one of them"
+                )
+    return cells
 
 
 def _cells(

@@ -181,7 +181,7 @@ class Reading:
         records, self.mapping = as_operations(records, self.mapping, self.source)
         self.shorthands.mapping = self.mapping
         whole_groups = self._whole_groups(records.shapes)
-        cells = [cells_of(shape, self.mapping, whole_groups) for shape in records.shapes]
+        cells = [cells_of(shape, self.mapping, self.source, whole_groups) for shape in records.shapes]
         layout = self._layout(cells)
         self.is_jepsen |= self.parsed.format == "json" and cells[0].keys() >= _JEPSEN_FIELDS  # its export
         self.is_jepsen &= not layout.is_whole

@@ -170,7 +170,7 @@ class LineReader:
     def _decode(self, number: int, line: bytes) -> tuple[Op, bool, bool, Any]:
         """Return the event, whether it has an index and a ``time_ns``, and its time in any other field."""
         record = jsonl.object_on(line, number, self.source)
-        cells = cells_of(record, self.mapping)
+        cells = cells_of(record, self.mapping, self.source)
         is_answer = cells.get("type") == "ok" and word(cells.get("f")) in READS and cells.get("value") is None
         is_data = not is_outcome_word(cells.get("result")) and cells.get("result") != {}
         if is_answer and is_data and "result" not in self.mapping.paths:

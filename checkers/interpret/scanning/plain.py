@@ -68,7 +68,11 @@ class PlainReader(Reader):
                 not self.reading.is_as_recorded and needs_rules(op, is_jepsen=self.is_jepsen)
             ):
                 raise UnusualError
-        skimmed = [path for bit, path in enumerate(self._paths) if scanner.filled >> bit & 1]
+        skimmed = [
+            path
+            for bit, path in enumerate(self._paths)
+            if scanner.filled >> bit & 1 or (scanner.seen >> bit & 1 and self._is_in_a_value(path))
+        ]
         skimmed = [path.partition(".")[0] for path in skimmed if not self._is_ignored(path)]
         self.reading.unread_fields |= {*skimmed, *(path.partition(".")[0] for path in self._annotations)}
         return self._history(events)
@@ -103,6 +107,11 @@ class PlainReader(Reader):
 
     def _is_ignored(self, path: str) -> bool:
         return not self.file.mapping.ignored.isdisjoint((path, path.partition(".")[0]))
+
+    def _is_in_a_value(self, path: str) -> bool:
+        """Whether a field is the member of a map that counts as one value, and so is not null if the member is."""
+        outer, dot, inner = path.partition(".")
+        return bool(dot) and outer in cells_of({outer: {inner: None}}, self.file.mapping, self.file.source)
 
     def _layout(self, paths: tuple[str, ...]) -> Layout:
         if paths not in self._layouts:
@@ -152,13 +161,14 @@ class PlainReader(Reader):
         is_too_slow = len(self.encoded) > max(_UNSCANNED_MAX, place // 4)
         if not isinstance(record, dict) or (is_too_slow and not self.is_last_resort):
             raise UnusualError
-        cells = cells_of(record, self.file.mapping)
+        cells = cells_of(record, self.file.mapping, self.file.source)
         layout = self._layout(tuple(path for path, cell in cells.items() if cell is not None))
         op, time = plain_event(layout, cells, place), cells.get("time" if self.is_edn else "time_ns")
         if op is None or (layout.unknown and not self.is_jepsen) or layout.has("time") != (type(time) is int):
             raise UnusualError
         if not is_nemesis(op.process):
-            self._annotations |= dict.fromkeys((*layout.annotations, *layout.unknown))
+            paths = (*layout.annotations, *layout.unknown)
+            self._annotations |= dict.fromkeys(path for path in paths if cells[path] != {})
         self.encoded[place] = msgspec.structs.replace(op, time_ns=time or 0)
         self.scanner.indexed += layout.has("index")
         self.scanner.timed += layout.has("time")

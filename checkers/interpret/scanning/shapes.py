@@ -146,7 +146,7 @@ class ScannedRecords(Records):
         else:
             by_token = {
                 layouts.ANY_LIST: [number],
-                layouts.ANY_PAIR: [number],
+                layouts.KEY_ALONE: [number, None],
                 layouts.ANY_MAP: {MARKER: number},
             }
             value = number if token == layouts.ANY_INTEGER else by_token.get(token)

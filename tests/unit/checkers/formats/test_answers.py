@@ -125,6 +125,38 @@ def test_a_column_that_stands_twice(name):
     assert len(parse_history(notes.encode()).lines) == 2
 
 
+def test_a_word_beside_a_key_alone_may_be_what_was_read():
+    rows = [row | {"value": ["x", 1]} for row in WRITE]
+    read = {"process": 0, "f": "read", "value": ["x", None]}
+    rows += [read | {"type": "invoke"}, read | {"type": "ok", "result": "ok"}]
+    with pytest.raises(HistoryError, match='returns "ok", which no operation writes'):
+        parse_history(as_lines(rows).encode())
+
+
+def as_event_list(rows):
+    events = (
+        {"id": place // 2, "kind": ("call", "return")[place % 2], "client": 0}
+        | {name: cell for name, cell in row.items() if name not in ("type", "process")}
+        for place, row in enumerate(rows)
+    )
+    return as_lines(events)
+
+
+@pytest.mark.parametrize("spell", [as_lines, as_edn, as_event_list])
+def test_a_field_that_is_spelled_in_two_ways(spell):
+    def read(**values):
+        rows = [
+            {"process": 0, "type": "invoke", "f": "read"},
+            {"process": 0, "type": "ok", "f": "read"} | values,
+        ]
+        return parse_history(spell([*WRITE, *rows]).encode())
+
+    for first, second in ((7, 7), (7, None), (None, 7)):
+        assert [op.value for op in read(value=first, Value=second).lines][-1] == 7
+    with pytest.raises(HistoryError, match="field value in two ways, and has 7 in one and 1 in the other"):
+        read(value=7, Value=1)
+
+
 SPANS = "client,op,key,value,start,end,status\n0,write,x,1,0,5,ok\n0,write,x,2,6,7,%s\n1,read,x,%d,8,9,ok\n"
 
 
