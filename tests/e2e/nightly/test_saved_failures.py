@@ -316,9 +316,9 @@ def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(cli, 
 
     def injected(run_dir):
         events = json.loads(Path(run_dir, "results.json").read_text())["fault_events"]
-        return sorted(
-            (event for event in events if event["requested_ms"]), key=lambda event: event["requested_ms"][0]
-        )
+        # Faults that are requested together may take effect in either order, and a replay follows the effects.
+        started = (event for event in events if event["start_s"] is not None)
+        return sorted(started, key=lambda event: event["start_s"])
 
     assert any(event["leader"] for event in injected(recorded))
     code = cli("replay", recorded).returncode
