@@ -37,29 +37,49 @@ def as_operations(records: Records, mapping: FieldMapping, source: str) -> tuple
     if "id" not in roles.values() or {"call", "return"} <= set(roles.values()):
         return records, mapping
     shapes = [_named(shape, mapping, source) for shape in records.shapes]
-    fields = {role: _declared(role, mapping) for role in ("id", "type", "time")}
     identifiers = [name for name in first if roles[name] == "id" and all(name in shape for shape in shapes)]
-    kinds = (
-        [fields["type"]]
-        if fields["type"]
-        else [Source("type", name, {}) for name in ("type", "kind", "event")]
-    )
-    kind = next((one for one in kinds if _is_kind(one, shapes, roles)), None)
+    kind = _kind_field(shapes, roles, mapping)
     if kind is None or not identifiers:
         return records, mapping
 
-    identifier = fields["id"].path if fields["id"] else min(identifiers, key=len)
-    times = sorted((name for name in first if roles[name] == "time"), key=precedence)
-    time = fields["time"] or next((Source("time", name, {}, unit_of(name)) for name in times), None)
-    if time is None and "index" in roles.values():
-        time = Source("time", "index", {})
+    declared_id = _declared("id", mapping)
+    identifier = declared_id.path if declared_id else min(identifiers, key=len)
+    time = _time_field(roles, mapping)
     are_calls = array("q", (word(kind.translate(shape[kind.path])) in CALLS for shape in shapes))
     ids = records.numbered([shape[identifier] for shape in shapes])
     calls, returns = _paired(*ids, take(are_calls, records.shape_of), records, source)
     joined = records.joined(calls, returns, _Joiner(identifier, kind, time, mapping, source))
-    sources = [_inside_groups(one) for one in mapping.sources if one.role not in fields]
-    sources += [Source(role, role, {}, time.unit if time else 0) for role in ("call", "return")]
-    return joined, replace(mapping, sources=tuple(sources))
+    return joined, _mapping_of_joined(mapping, time)
+
+
+def _kind_field(
+    shapes: Sequence[_Fields], roles: dict[str, str | None], mapping: FieldMapping
+) -> Source | None:
+    """Return the field that tells calls from returns."""
+    candidates = [Source("type", name, {}) for name in ("type", "kind", "event")]
+    if declared := _declared("type", mapping):
+        candidates = [declared]
+    return next((one for one in candidates if _is_kind(one, shapes, roles)), None)
+
+
+def _time_field(roles: dict[str, str | None], mapping: FieldMapping) -> Source | None:
+    """Return the field that orders the events: a time, or else an index."""
+    if declared := _declared("time", mapping):
+        return declared
+    if times := [name for name, role in roles.items() if role == "time"]:
+        best = min(times, key=precedence)
+        return Source("time", best, {}, unit_of(best))
+    if "index" in roles.values():
+        return Source("time", "index", {})
+    return None
+
+
+def _mapping_of_joined(mapping: FieldMapping, time: Source | None) -> FieldMapping:
+    """Return the mapping for joined records, which have a call and a return in place of an ID, a kind and a time."""
+    sources = [_inside_groups(one) for one in mapping.sources if one.role not in ("id", "type", "time")]
+    unit = time.unit if time else 0
+    sources += [Source(role, role, {}, unit) for role in ("call", "return")]
+    return replace(mapping, sources=tuple(sources))
 
 
 def _inside_groups(source: Source) -> Source:

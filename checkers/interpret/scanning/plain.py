@@ -64,18 +64,22 @@ class PlainReader(Reader):
         if may_have_statements({op.f for op in events.samples}, self.reading.mapping.ignored):
             raise UnusualError
         for op in events.samples:
-            if may_be_client(op) or (
-                not self.reading.is_as_recorded and needs_rules(op, is_jepsen=self.is_jepsen)
-            ):
+            if may_be_client(op):
                 raise UnusualError
-        skimmed = [
-            path
-            for bit, path in enumerate(self._paths)
-            if scanner.filled >> bit & 1 or (scanner.seen >> bit & 1 and self._is_in_a_value(path))
-        ]
-        skimmed = [path.partition(".")[0] for path in skimmed if not self._is_ignored(path)]
-        self.reading.unread_fields |= {*skimmed, *(path.partition(".")[0] for path in self._annotations)}
+            if not self.reading.is_as_recorded and needs_rules(op, is_jepsen=self.is_jepsen):
+                raise UnusualError
+        self.reading.unread_fields |= self._unread_fields()
         return self._history(events)
+
+    def _unread_fields(self) -> set[str]:
+        """Return the top-level fields that had a value which was not read, unless the user ignores them."""
+        paths = list(self._annotations)
+        for bit, path in enumerate(self._paths):
+            if not self.scanner.seen >> bit & 1 or self._is_ignored(path):
+                continue
+            if self.scanner.filled >> bit & 1 or self._is_in_a_value(path):
+                paths.append(path)
+        return {path.partition(".")[0] for path in paths}
 
     def _history(self, events: Events) -> History:
         old = self.table
@@ -164,11 +168,14 @@ class PlainReader(Reader):
         cells = cells_of(record, self.file.mapping, self.file.source)
         layout = self._layout(tuple(path for path, cell in cells.items() if cell is not None))
         op, time = plain_event(layout, cells, place), cells.get("time" if self.is_edn else "time_ns")
-        if op is None or (layout.unknown and not self.is_jepsen) or layout.has("time") != (type(time) is int):
+        if op is None or layout.has("time") != (type(time) is int):
+            raise UnusualError
+        if layout.unknown and not self.is_jepsen:
             raise UnusualError
         if not is_nemesis(op.process):
-            paths = (*layout.annotations, *layout.unknown)
-            self._annotations |= dict.fromkeys(path for path in paths if cells[path] != {})
+            for path in (*layout.annotations, *layout.unknown):
+                if cells[path] != {}:
+                    self._annotations[path] = None
         self.encoded[place] = msgspec.structs.replace(op, time_ns=time or 0)
         self.scanner.indexed += layout.has("index")
         self.scanner.timed += layout.has("time")
