@@ -41,7 +41,7 @@ class RealTimePace(Pace):
         super().__init__(loop, on_line)
         self._reason = reason
         self._poll = select.poll()
-        self._by_stdout: dict[int, Machine] = {}
+        self._by_pipe: dict[int, Machine] = {}  # the pipes in `_poll`
         self._timed: dict[str, Machine] = {}  # the nodes that wait with a timeout
         self._polling: set[str] = set()  # the nodes that are in a busy loop
         self._started_s: dict[str, float] = {}
@@ -94,13 +94,20 @@ class RealTimePace(Pace):
         super().resume(machine)
 
     def _watch(self, machine: Machine) -> None:
-        self._poll.register(machine.process.stdout, select.POLLIN)
-        self._by_stdout[machine.process.stdout] = machine
+        self._watch_pipe(machine, machine.process.stdout, select.POLLIN)
 
     def _unwatch(self, machine: Machine) -> None:
-        if self._by_stdout.pop(machine.process.stdout, None) is not None:
-            self._poll.unregister(machine.process.stdout)
+        self._unwatch_pipe(machine.process.stdout)
+        self._unwatch_pipe(machine.process.stdin)
         self._set_timed(machine, is_timed=False)
+
+    def _watch_pipe(self, machine: Machine, pipe: int, event: int) -> None:
+        self._poll.register(pipe, event)
+        self._by_pipe[pipe] = machine
+
+    def _unwatch_pipe(self, pipe: int) -> None:
+        if self._by_pipe.pop(pipe, None) is not None:
+            self._poll.unregister(pipe)
 
     def _set_timed(self, machine: Machine, *, is_timed: bool) -> None:
         if is_timed:
@@ -141,7 +148,7 @@ class RealTimePace(Pace):
     def _is_idle(self, machine: Machine, output: list[bytes]) -> bool:
         """Return whether a node has handled all its input. Once it is blocked, append its new lines to `output`."""
         process = machine.process
-        is_sent = process.flush()
+        is_sent = process.flush()  # before the state is read, since input wakes the node
         state = process.state()  # WAITS: blocked without a timer; TIMED: blocked with one; GONE: exited
         if state is State.WAITS:
             self._polling.discard(machine.name)
@@ -149,16 +156,18 @@ class RealTimePace(Pace):
             if machine.name not in self._polling:
                 return False
             state = State.TIMED
-        lines_before = len(output)
+        output_bytes = process.read_output()
         output += process.lines()
         if state is State.GONE:
             raise machine.crash()
-        if not is_sent and not process.flush():  # some input still does not fit into its pipe
-            # Keep waiting, unless the node is silent and sleeps on a timer: it may read only after that has fired.
-            if len(output) > lines_before or state is not State.TIMED:
-                return False
-        elif sum(map(len, output[lines_before:])) > select.PIPE_BUF:
+        if output_bytes > select.PIPE_BUF:
             return False  # it may have waited for room in its pipe
+        if is_sent:
+            self._unwatch_pipe(process.stdin)
+        elif state is State.TIMED:  # it may read the rest only after its timer has fired
+            self._watch_pipe(machine, process.stdin, select.POLLOUT)
+        else:
+            return False
         self._set_timed(machine, is_timed=state is State.TIMED)
         return True
 
@@ -179,8 +188,8 @@ class RealTimePace(Pace):
             ready = self._poll.poll(min(POLL_MS, left_ns / 1e6) if left_ns > 0 else 0)
             # Simulated time follows real time, but neither goes back nor passes `at_us`.
             self._loop.now_us = max(now_us, min(at_us, (time.monotonic_ns() - anchor_ns) // 1000))
-            for stdout, _ in ready:
-                self._wake(self._by_stdout[stdout])
+            for pipe, _ in ready:
+                self._wake(self._by_pipe[pipe])
             if ready or left_ns <= 0:
                 return not ready
             if self.is_interrupted:

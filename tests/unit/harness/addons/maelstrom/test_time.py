@@ -192,16 +192,49 @@ def test_a_node_may_sleep_before_it_is_ready_but_not_for_ever(node, tmp_path):
         run(node(HEAD, "        while True: time.sleep(1)\n"), tmp_path)
 
 
-@BOTH_CLOCKS
-def test_messages_larger_than_a_pipe_arrive_whole(node, tmp_path, clock):
-    relay = """
-    elif t == "echo": send(nodes[nodes.index(me) - 1], type="relay", request=m, padding="x" * 300_000)
+RELAY = """
+    elif t == "echo": send(nodes[nodes.index(me) - 1], type="relay", request=m, padding="x" * {size})
     elif t == "relay": send(m["src"], type="relayed", request=b["request"], size=len(b["padding"]))
-    elif b["size"] == 300_000:
+    elif b["size"] == {size}:
         request = b["request"]
         send(request["src"], type="echo_ok", in_reply_to=request["body"]["msg_id"], echo=request["body"]["echo"])
 """
-    found = run(node(HEAD, READY, relay), tmp_path, "--availability", "total", "--clock", clock, rate=4)
+
+
+@BOTH_CLOCKS
+def test_messages_larger_than_a_pipe_arrive_whole(node, tmp_path, clock):
+    program = node(HEAD, READY, RELAY.format(size=300_000))
+    found = run(program, tmp_path, "--availability", "total", "--clock", clock, rate=4)
+    assert found.valid == "valid", found
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("size", [100_000, 160_000, 230_000, 300_000])
+def test_a_node_that_empties_its_pipe_between_two_writes_is_not_idle(node, tmp_path, monkeypatch, size):
+    state = node_process.NodeProcess.state
+
+    def late_state(process):
+        time.sleep(0.005)
+        return state(process)
+
+    monkeypatch.setattr(node_process.NodeProcess, "state", late_state)
+    program = node(HEAD, READY, RELAY.format(size=size))
+    found = run(program, tmp_path, "--availability", "total", "--clock", "real", rate=1)
+    assert found.valid == "valid", found
+
+
+@pytest.mark.system
+def test_a_node_that_sleeps_gets_the_rest_of_a_large_message_when_it_wakes(node, tmp_path):
+    timer = """
+        import threading
+        threading.Thread(target=time.sleep, args=[25], daemon=True).start()
+"""
+    sleepy = """
+    elif t == "echo":
+        send(me, type="relayed", request=m, size=300_000, padding="x" * 300_000); time.sleep(0.1)
+"""
+    program = node(HEAD, READY, timer, sleepy, RELAY.format(size=300_000))
+    found = run(program, tmp_path, "--availability", "total", "--clock", "real", nodes=1, rate=1)
     assert found.valid == "valid", found
 
 
