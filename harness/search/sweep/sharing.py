@@ -2,8 +2,9 @@
 
 Rules
     1. The first run of a system has the machine to itself. Its median use of CPU and its peak use of memory give the
-       system's *width*: how many of its runs fit at once. A run then takes 1 / width of the machine. To start and to
-       remove nodes takes more, so a run joins others only once the machine has been calm for `CALM_S`.
+       system's *width*: how many of its runs fit at once. If that is 1, the next run is measured too, since seeds
+       differ in their load. A run takes 1 / width of the machine. To start and to remove nodes takes more, so a run
+       joins others only once the machine has been calm for `CALM_S`.
     2. Only runs that have their own nodes, addresses and data are shared (`clusters.registry.can_share`).
     3. The machine is *late* if it has had no idle time for `LATE_S` on end. A run that met this beside others, and
        shows only what lateness can cause (`CheckKind.depends_on_speed`), is repeated alone, and its width is halved.
@@ -74,6 +75,7 @@ class Sharing:
     def __init__(self, jobs: int | None, say: Callable[[str], None]) -> None:
         self._jobs, self._say = jobs, say
         self._widths: dict[object, int] = {}  # by `_system`
+        self._too_heavy: set[object] = set()  # the systems of which each measured run had to be alone
         self._running: dict[int, _Run] = {}
         self._counts_in_flight: deque[int] = deque([1], maxlen=COUNTS_KEPT)
         self._repeats: deque[Task] = deque()
@@ -228,8 +230,12 @@ class Sharing:
         """Learn from a finished run, and return whether its result counts."""
         config = run.task.config
         system = _system(config)
-        if system not in self._widths and result.ops:
+        if result.ops and (system not in self._widths or system in self._too_heavy):
             self._widths[system] = self._measured_width(run)
+            if self._widths[system] == 1:
+                self._too_heavy.add(system)
+            else:
+                self._too_heavy.discard(system)
         if not (run.is_shared and run.is_late and may_be_due_to_lateness(result)):
             return True
         if self._widths[system] == run.width:  # else another run has halved it
@@ -252,10 +258,11 @@ class Sharing:
         used_bytes = max(1.0, first.free_bytes - run.free_bytes_min)
         fitting = min(CPU_SHARE * machine_load.cores() / cores, MEMORY_SHARE * first.free_bytes / used_bytes)
         width = max(1, min(WIDTH_MAX, int(fitting)))
-        self._say(
-            f"{config.system} on {config.cluster}: {counted(width, 'run')} at a time, since the first used {cores:.2f} "
-            f"of {machine_load.cores():g} cores and {used_bytes / 1e6:.0f} MB; --jobs sets the number"
-        )
+        if width != self._widths.get(_system(config)):
+            self._say(
+                f"{config.system} on {config.cluster}: {counted(width, 'run')} at a time, since one used {cores:.2f} "
+                f"of {machine_load.cores():g} cores and {used_bytes / 1e6:.0f} MB; --jobs sets the number"
+            )
         return width
 
 

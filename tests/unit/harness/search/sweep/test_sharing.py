@@ -79,6 +79,17 @@ def test_the_first_run_decides_how_many_share(monkeypatch, cores, memory, jobs, 
     assert [f"{most} run" in line for line in machine.said] == ([] if jobs else [True])
 
 
+def test_a_heavy_first_run_does_not_keep_the_lighter_ones_alone(monkeypatch):
+    def lighten(_task):
+        machine.cores_per_run = 0.5
+        return {}
+
+    machine = Machine(monkeypatch, 1.0)
+    machine.run(lighten)
+    assert machine.most == 3
+    assert [line.split(": ")[1][:5] for line in machine.said] == ["1 run", "3 run"]
+
+
 def test_the_start_of_nodes_delays_the_next_run_and_does_not_lower_the_number(monkeypatch):
     machine = Machine(monkeypatch, 0.5, starting_s=2)
     machine.run()
