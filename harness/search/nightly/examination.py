@@ -91,27 +91,33 @@ class Examiner:
         for position, recheck in enumerate(rechecks):
             # On real time, even the shortest run takes seconds to start and to remove its nodes.
             may_be_late = position < SHRUNK_LATE_MAX and trials.is_parallel(recheck.saved.plan.config)
-            if may_be_late or time.monotonic() < self._context.time_at(1.0):
-                self.try_without_faults(recheck)
+            if may_be_late or time.monotonic() < min(until_s, self._context.time_at(1.0)):
+                self.try_without_faults([recheck])
 
-    def try_without_faults(self, recheck: Recheck) -> None:
-        """Find out whether a failure needs its plans' faults; only once, since a later run may show a new bug."""
-        if recheck.failure.is_tried_without_faults or Circumstance.NO_FAULT in recheck.saved.circumstances:
-            return
-        # Without a completed search, nothing says that it needed its faults on the system as it was.
-        is_unshrunk = recheck.saved.form(FormName.BEST).state is not FormState.SHRUNK
-        is_tried = False
-        for plan in trials.without_faults(recheck.saved):
-            if not (recheck.finding.is_accepted_by_folder or self._fits(plan)):
-                return  # a later nightly run tries again
-            if result := self._run(recheck, plan):
-                self._context.triage.follow_renaming(recheck, result)
-                is_tried |= result.valid != "unknown" or result.answered > 0
-                if recheck.is_same_system(result) or (is_unshrunk and not recheck.has_new_options):
-                    self._context.triage.add_run_without_faults(recheck, result)
-            if Circumstance.NO_FAULT in recheck.saved.circumstances:
-                break
-        recheck.update_record(is_tried_without_faults=is_tried)
+    def try_without_faults(self, rechecks: Sequence[Recheck]) -> None:
+        """Find out whether failures need their plans' faults; only once, since a later run may show a new bug."""
+        runs = runs_without_faults(rechecks)
+        is_tried = {recheck: False for recheck, _ in runs}
+
+        def jobs() -> Iterator[tuple[Recheck, Task]]:
+            for recheck, plan in runs:
+                if recheck not in is_tried or Circumstance.NO_FAULT in recheck.saved.circumstances:
+                    continue
+                if recheck.finding.is_accepted_by_folder or self._fits(plan):
+                    yield recheck, replace(trials.task_of(plan), keep=False)
+                else:
+                    del is_tried[recheck]  # a later nightly run tries again
+
+        for recheck, _, result in self._run_jobs(jobs(), is_parallel=False) if runs else ():
+            self._context.triage.follow_renaming(recheck, result)
+            if recheck in is_tried:
+                is_tried[recheck] |= result.valid != "unknown" or result.answered > 0
+            # Without a completed search, nothing says that it needed its faults on the system as it was.
+            is_unshrunk = recheck.saved.form(FormName.BEST).state is not FormState.SHRUNK
+            if recheck.is_same_system(result) or (is_unshrunk and not recheck.has_new_options):
+                self._context.triage.add_run_without_faults(recheck, result)
+        for recheck, value in is_tried.items():
+            recheck.update_record(is_tried_without_faults=value)
 
     def _fits(self, plan: Plan | None, beside_s: float = 0.0) -> bool:
         """Whether a run of a plan fits the budget. A search of `beside_s` may begin one just before it ends."""
@@ -317,6 +323,19 @@ class Examiner:
                 results += [result for _, _, result in runs]
         for recheck, results in tries.items():
             recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
+
+
+def runs_without_faults(rechecks: Iterable[Recheck]) -> list[tuple[Recheck, Plan]]:
+    """Return the runs that `try_without_faults` may need. Those on real time come first, to share the machine."""
+    runs = [
+        (recheck, plan)
+        for recheck in rechecks
+        if not (
+            recheck.failure.is_tried_without_faults or Circumstance.NO_FAULT in recheck.saved.circumstances
+        )
+        for plan in trials.without_faults(recheck.saved)
+    ]
+    return sorted(runs, key=lambda run: trials.is_parallel(run[1].config))
 
 
 def _seconds_max(recheck: Recheck, step: Step) -> float:

@@ -46,7 +46,7 @@ from splitbrain.harness.search.nightly import relocation, schedule, suite_trials
 from splitbrain.harness.search.nightly.acceptance import difference
 from splitbrain.harness.search.nightly.backlog import Backlog
 from splitbrain.harness.search.nightly.context import CheckerError, Display, NightContext, Save, exact_suite
-from splitbrain.harness.search.nightly.examination import Examiner, story_of
+from splitbrain.harness.search.nightly.examination import Examiner, runs_without_faults, story_of
 from splitbrain.harness.search.nightly.findings import (
     FAILING,
     Finding,
@@ -202,6 +202,7 @@ class _NightRunner:
     def _announce_least_time(self, open_failures: Sequence[Recheck]) -> None:
         """Say so if the runs on real time that the budget cannot shorten take longer than it."""
         tasks = [trials.task_of(plan) for one in open_failures for _, plan in one.plans_to_run()[:1]]
+        tasks += (trials.task_of(plan) for _, plan in runs_without_faults(self._accepted_by_folder()))
         for campaign in self._night.campaigns:
             with contextlib.suppress(SplitbrainError):  # its runs will report that
                 tasks += schedule.least_tasks(campaign, self._night.seed, self._backlog)
@@ -210,7 +211,7 @@ class _NightRunner:
         if seconds > self._context.budget.left_s:
             self._log(
                 f"this may take {rough_duration(seconds)}, more than the budget: a verdict needs a rerun of each open "
-                "failure, and a basic check and a seed of each suite"
+                "or newly accepted failure, and a basic check and a seed of each suite"
             )
 
     def _examine(self) -> None:
@@ -315,10 +316,12 @@ class _NightRunner:
         self._triage.apply_entries(recheck)
         return recheck
 
+    def _accepted_by_folder(self) -> list[Recheck]:
+        return [recheck for recheck in self._rechecks if recheck.finding.is_accepted_by_folder]
+
     def _recheck_saved(self, rechecks: Sequence[Recheck], until_s: float) -> None:
-        for recheck in self._rechecks:  # what a folder covers must be known before any bug is judged
-            if recheck.finding.is_accepted_by_folder:
-                self._examiner.try_without_faults(recheck)
+        with self._time_for_known():  # what a folder covers must be known before any bug is judged
+            self._examiner.try_without_faults(self._accepted_by_folder())
         self._run_saved_plans(rechecks)
         self._run_trials(rechecks, until_s)
         self._add_other_failures()

@@ -606,6 +606,31 @@ def test_accepted_failures_take_turns_within_a_fifth_of_the_budget(project):
     assert set(seen) == project.accepted.keys()
 
 
+def test_tries_without_faults_are_one_batch_and_use_the_time_of_accepted_failures(project, monkeypatch):
+    project.bugs = {"panic"}
+    project.night()
+    project.bugs = {"other-panic"}
+    project.night()
+    project.accept_all()
+    for folder in corpus.directories(project.folder / "failures"):
+        record = json.loads((folder / "failure.json").read_text())
+        (folder / "failure.json").write_text(json.dumps(record | {"is_tried_without_faults": False}))
+    batches, run_tasks = [], context.run_tasks
+
+    def run_batch(tasks, *_, **__):
+        first = len(project.tasks)
+        yield from run_tasks(tasks)
+        batches.append([bool(task.plan.faults) for task in project.tasks[first:] if task.plan])
+
+    monkeypatch.setattr(context, "run_tasks", run_batch)
+    project.bugs, project.shows = {"panic", "other-panic"}, lambda _bug, task: bool(task.draw().faults)
+    project._spend = lambda seconds, spend=project._spend: spend(6 * seconds)
+    assert project.night(budget="60s").valid == "valid"
+    tries, reruns = filter(None, batches)
+    assert (set(tries), reruns) == ({False}, [True])
+    assert all(record.is_tried_without_faults for record in project.records().values())
+
+
 @pytest.mark.parametrize(("cluster", "end_s"), [("virtual", 160), ("local", 183)])
 def test_seeds_on_real_time_use_the_budget_that_no_failure_needs(project, cluster, end_s):
     project.cluster, project.runs = cluster, 1000
