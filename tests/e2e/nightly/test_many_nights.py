@@ -662,3 +662,24 @@ def test_a_night_says_at_its_start_that_its_budget_is_too_short(project, budget,
     project.cluster, display = "local", Mock()
     night.run(project._start(budget=budget), 1, 1, display)
     assert any("more than the budget" in call.args[0] for call in display.announce.call_args_list) == is_said
+
+
+@pytest.mark.parametrize("is_tried", [False, True])
+def test_tries_without_faults_count_towards_the_least_time(project, is_tried):
+    project.cluster, project.bugs, display = "local", {"panic"}, Mock()
+    project.night()
+    project.accept_all()
+    (folder,) = corpus.directories(project.folder / "failures")
+    record = json.loads((folder / "failure.json").read_text())
+    (folder / "failure.json").write_text(json.dumps(record | {"is_tried_without_faults": is_tried}))
+    night.run(project._start(budget="20s"), 1, 1, display)
+    assert any("more than the budget" in call.args[0] for call in display.announce.call_args_list) != is_tried
+
+
+@pytest.mark.parametrize(("budget", "is_tried"), [("60s", False), ("1h", True)])
+def test_no_try_without_faults_begins_after_the_time_of_accepted_failures(project, budget, is_tried):
+    project.cluster, project.bugs = "local", {"panic"}
+    project.accepted = {"logs: panic (Db0)": "known"}
+    project._spend = lambda seconds, spend=project._spend: spend(max(13, seconds))
+    assert project.night(budget=budget).valid == "valid"
+    assert any(task.plan and not task.plan.faults for task in project.tasks) is is_tried
