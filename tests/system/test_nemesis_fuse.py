@@ -372,7 +372,7 @@ def verdict(*arguments):
 def test_a_mapped_store_that_never_syncs_is_invalid(request, tmp_path, cluster):
     if cluster == "docker":
         request.getfixturevalue("engine")
-    assert verdict(tmp_path, cluster, "--system-option", "syncs=false")[0] == 1
+    assert verdict(tmp_path, cluster, "--system-option", "syncs=false", "--keys", "20")[0] == 1
 
 
 @pytest.mark.parametrize("cluster", ["local", pytest.param("docker", marks=pytest.mark.long)])
