@@ -63,8 +63,6 @@ def applied(context: Context, shape: Shape, f: str, argument: Any) -> tuple[Any,
     if row.get("new") not in UNSET:  # the field "to"
         ask_about_end(context.questions, context.layout.path("new"), str(shape))
     bounds = {bound: row[role] for bound, role in roles.items() if _is_set(context, bound, row[role])}
-    if bounds.get("reverse") in ("true", "false"):  # a word that --field has translated
-        bounds["reverse"] = bounds["reverse"] == "true"
 
     has_range_end = any(spelling(source.path) == "rangeend" for source in context.layout.sources("scan_end"))
     is_etcd = has_range_end and shape.f in ("range", DELETE_RANGE, "deleterange")

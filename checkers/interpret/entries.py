@@ -15,10 +15,13 @@ from collections.abc import Hashable, Sequence
 from typing import Any
 
 from splitbrain.checkers.history import HistoryError, NoHistoryError, is_transaction
+from splitbrain.checkers.history.assumptions import field_options
 from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.context import Context
 from splitbrain.checkers.interpret.habits import Entry, Habits, Shape, stored_value
 from splitbrain.checkers.interpret.layout import Cells, Layout, Row
+from splitbrain.checkers.interpret.names import FLAG_ROLES, FLAGS, word
 from splitbrain.checkers.interpret.outcomes import Outcomes
 from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.requests import CONDITION_ROLES, recorded_request, request_of
@@ -77,6 +80,8 @@ class Entries:
         layout, mapping = self._layout, self._shorthands.mapping
         if layout.has_bounds:
             self._records.need_each_record()
+        for role in filter(layout.has, FLAG_ROLES):
+            self._read_flags(role)
         is_table = self._records.parsed.format == "csv"
         context = Context(
             layout=layout,
@@ -106,6 +111,24 @@ class Entries:
                     self._records.need_each_record()
                 responses.complete(entries[-1], shape)
         return entries
+
+    def _read_flags(self, role: str) -> None:
+        """Make the value of this role True, False or None in each row of a client."""
+        path = self._layout.path(role)
+        for shape in self.shapes:
+            cell = shape.row.get(role)
+            if cell is None or is_nemesis(shape.row.get("process")):
+                continue
+            text = word(cell)
+            shape.row[role] = FLAGS.get(text)
+            if text and text not in FLAGS:
+                options = (f"{role}={path}:{text[:40]}=true", f"{role}={path}:{text[:40]}=false")
+                true, false, ignore = (field_options([one]) for one in (*options, f"ignore={path}"))
+                self._questions.ask(
+                    path,
+                    f'the field "{path}" on {shape} is {show(freeze(cell), 40)}, and not true or false: give '
+                    f"{true} or {false}, another role of docs/other-formats.md, or {ignore}",
+                )
 
     def _type_of(self, shape: Shape) -> Any:
         recorded = shape.row.get("type")

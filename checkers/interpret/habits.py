@@ -92,6 +92,7 @@ class Habits:
         reporting: those that return more than an acknowledgment or padding there.
         acknowledging: those that return ``OK`` or true.
         finding: those whose flag ``found`` is ever true.
+        unconditional: those that are ever invoked without the field for an expected value.
     """
 
     def __init__(self, shapes: Sequence[Shape], records: Records, *, is_whole: bool, is_table: bool) -> None:
@@ -101,6 +102,7 @@ class Habits:
         self.reporting: set[str] = set()
         self.acknowledging: set[str] = set()
         self.finding: set[str] = set()
+        self.unconditional: set[str] = set()
         self.flags_writes = self.reads_padding = self.pads_writes = self.stores_maps = self.has_text_keys = (
             False
         )
@@ -109,6 +111,8 @@ class Habits:
             self.has_text_keys |= isinstance(shape.row.get("key"), str)
             if (is_whole or shape.type == "invoke") and not is_observing(shape.f):
                 self._add_stored(stored_value(shape.row))
+                if shape.row.get("old") is None:
+                    self.unconditional.add(shape.f)
             if shape.type != "invoke":
                 self._add_response(shape.f, shape.row, is_table=is_table)
                 response = response_of(shape)

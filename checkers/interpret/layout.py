@@ -29,6 +29,7 @@ from splitbrain.checkers.interpret.names import (
     REQUESTS,
     RESPONSES,
     SCAN_ROLES,
+    SERIALS,
     field_of,
     role_of,
     word,
@@ -235,8 +236,8 @@ class Layout:
             self._demote("time", self.sources("time")[:1], "call")
             count = 2
         if count == 2:
-            for role in ("time", "index"):
-                self._demote(role, self.sources(role), ANNOTATION)
+            self._demote("time", self.sources("time"), ANNOTATION)
+            self._demote("index", self.sources("index"), None)
         return count == 2
 
     def _spare_time(self) -> Sequence[Source]:
@@ -280,9 +281,7 @@ class Layout:
         self._demote("kind", self.sources("kind"), None if self.has("f") else "f")
         if self.is_whole:
             self._demote("type", self.sources("type"), "outcome" if self.has("f") else "f")
-        # The "id" of a record without a key may be its key.
-        keys = [source for source in self.sources("id") if source.path == "id" and not self.has("key")]
-        self._demote("id", keys, None)
+        self._demote("id", [source for source in self.sources("id") if source.path in SERIALS], None)
         self._demote("id", self.sources("id"), ANNOTATION)
         if self.has("version"):  # a get returns the version that it saw
             for path in {"version", "output.version"}.intersection(paths).intersection(self.unknown):

@@ -23,8 +23,16 @@ ANNOTATION = "annotation"
 REQUESTS, RESPONSES = ("input", "request", "args"), ("output", "response", "reply", "result", "answer")
 #: The roles of the fields whose values are copied into events.
 DATA_ROLES = frozenset({"key", "value", "argument", "result", "old", "new", "if_value", "if_match"})
+#: The roles of the fields that are true or false, and the usual words for that.
+FLAG_ROLES = ("found", "if_absent", "final", "scan_reverse", "scan_more")
+FLAGS = {
+    **dict.fromkeys(("true", "t", "yes", "y", "1"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "0"), False),
+}
 #: The roles of the fields that hold one of a few words.
-WORD_ROLES = frozenset({"f", "type", "kind", "outcome", "error", "found", "node", "final", "if_absent"})
+WORD_ROLES = frozenset({"f", "type", "kind", "outcome", "error", "node", *FLAG_ROLES})
+#: Fields of these names number the operations, or else they may be keys.
+SERIALS = ("id", "uuid", "index")
 #: The roles of the fields that may name the client, by precedence.
 CLIENT_ROLES = ("process", "thread", "connection")
 SCAN_ROLES = tuple(
@@ -71,8 +79,8 @@ _NAMES = {
     "scan_reverse": "reverse reversed descending desc order sortorder direction",
     "scan_more": "more hasmore truncated istruncated",
     "scan_keys": "keys",
-    ANNOTATION: "host hostname server endpoint addr address ip port peer replica leader term nodeid serverid "
-    "trace traceid span spanid parentid correlationid msgid uuid opindex seq sequence line lineno unnamed:0 "
+    ANNOTATION: "host hostname server endpoint ip port peer replica leader term nodeid serverid "
+    "trace traceid span spanid parentid correlationid msgid opindex seq sequence line lineno unnamed:0 "
     "attempt attempts retry retries pid logger loglevel severity comment note notes debug run runid seed test testname "
     "rtt rttms rttus rttns timeoutms timeouts",
 }

@@ -7,6 +7,7 @@
     cas, swapped: false                  mismatch: it found another value
     get, error: "E17"                    a question, since that may mean an absent key
     put, error: "duplicate key"          a question, since that may mean a rejection
+    put, error: "NA", as each put has    a question, since that may stand for no error
     put, ok: false                       a question, since it may have timed out
     put, status: 200, error: "E17"       a question, since they contradict each other
 
@@ -26,7 +27,7 @@ from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.habits import Shape
 from splitbrain.checkers.interpret.layout import Cells, Layout
 from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
-from splitbrain.checkers.interpret.names import role_of, spelling, word, words_of
+from splitbrain.checkers.interpret.names import FLAGS, role_of, spelling, word, words_of
 from splitbrain.checkers.interpret.options import MEANINGS, FieldMapping, Source
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.words import (
@@ -44,7 +45,6 @@ _UNSURE = "unsure"
 _VAGUE_WORDS = frozenset({"false", "null", "failed", "failure", "error", "exception"})
 #: If two fields disagree, the outcome that comes first here holds.
 _PRECEDENCE = ("info", "absent", "mismatch", "fail", _UNSURE, "ok")
-_FLAGS = {"1": True, "true": True, "0": False, "false": False}
 _NO_ERROR: tuple[Any, ...] = (None, "", 0, {}, [])
 #: What programs print in place of an error, as `word` spells it.
 _NO_ERROR_WORDS = frozenset(
@@ -73,9 +73,13 @@ class Outcomes:
         #: By path, the operations on which that field ever reports a success, and the fields that do so with true.
         self._succeeding: dict[str, set[str]] = defaultdict(set)
         self._flags: set[str] = set()
+        #: The operations that ever end without an error.
+        self._without_error: set[str] = set()
         fs = set()
         for f, cells in completions:
             fs.add(f)
+            if not any(error_text(one.translate(cells.get(one.path))) for one in layout.sources("error")):
+                self._without_error.add(f)
             for source in layout.sources("outcome"):
                 cell = self._cell(source, cells)
                 if cell is True or (cell is not None and _meaning(source, cell) == "ok"):
@@ -92,9 +96,9 @@ class Outcomes:
         name = spelling(source.path)
         is_flag = role_of(source.path) == "outcome" and "status" not in name and name != "outcome"
         if is_flag and cell is not None and word(cell) not in source.words:
-            if name == "timeout" and word(cell) not in _FLAGS and not isinstance(cell, str):
+            if name == "timeout" and word(cell) not in FLAGS and not isinstance(cell, str):
                 return None  # the client's time limit
-            return _FLAGS.get(word(cell), cell)
+            return FLAGS.get(word(cell), cell)
         return None if cell == "" else cell
 
     def of(self, f: str, shape: Shape, error: str | None, result_word: str | None) -> str | None:
@@ -208,6 +212,14 @@ class Outcomes:
                 )
         elif failure is not None and outcome_of(failure[1]) != "info":
             self._ask_about_failure(f, *failure, where)
+        elif f not in self._without_error and not self._layout.is_declared("error"):
+            path = self._layout.path("error")
+            self._questions.ask(
+                path,
+                f"no {f} ends without an error, and that on {where} has {show(error, 60)}: give "
+                f"{field_options([f'error={path}:{word(error)[:60]}=null'])} if that stands for no error, or "
+                f"{field_options([f'error={path}'])} if the outcome is unknown",
+            )
         return "info"
 
     def _ask_about_unknown(

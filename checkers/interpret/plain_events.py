@@ -40,6 +40,8 @@ def plain_event(layout: Layout, cells: Cells, place: int) -> Op | None:
     index, revision, error, node = (row.get(role) for role in ("index", "revision", "error", "node"))
     if not layout.roles() <= EVENT_ROLES or not {type(index), type(revision)} <= {int, type(None)}:
         return None
+    if not isinstance(row.get("final"), bool | None):
+        return None
     if layout.questions.are_open or None in map(row.get, REQUIRED) or word(row["type"]) not in TYPES:
         return None
     return Op(

@@ -24,7 +24,7 @@ from splitbrain.checkers.interpret import bounds
 from splitbrain.checkers.interpret.bounds import UNSET
 from splitbrain.checkers.interpret.context import Context
 from splitbrain.checkers.interpret.habits import Entry, Shape, is_padding, stored_value
-from splitbrain.checkers.interpret.names import SCAN_ROLES, word
+from splitbrain.checkers.interpret.names import SCAN_ROLES
 from splitbrain.checkers.interpret.words import INCREMENTS, LOCKING, STORING, is_creating, is_observing
 
 VERSIONED_PUT = "versioned-put"
@@ -127,20 +127,31 @@ def _with_condition(context: Context, shape: Shape, argument: Any) -> tuple[str,
             return f, argument
         return f, [row.get("old", expected), argument]
 
-    conditions = [role for role in _CONDITIONS if row.get(role) not in UNSET]
+    conditions = [role for role in _CONDITIONS[1:] if row.get(role) not in UNSET]
+    # Where no cas needs the field, it is there for the writes.
+    if _has_old(context, shape) or (row.get("old") is not None and "cas" not in context.habits.fs):
+        conditions.insert(0, "old")
     if len(conditions) > 1:
         context.ask_about(shape, conditions[-1], "old", "its only condition")
-    if context.layout.is_declared("old") and row.get("old") not in (None, ""):
+    if expected == "":
+        expected = None
+    if context.layout.is_declared("old") and ("old" in conditions or row.get("old") not in (None, "")):
         expected = row["old"]
-    if expected not in (None, "") and (f in STORING or f in REMOVALS):
+    if expected is not None and (f in STORING or f in REMOVALS):
         return "cas", [expected, argument if f in STORING else None]
-    if is_creating(f) or (f in STORING and word(row.get("if_absent")) not in ("null", "false", "0", "")):
+    if is_creating(f) or (f in STORING and row.get("if_absent")):
         return "cas", [None, argument]
     if f in STORING and row.get("version") is not None:
         return VERSIONED_PUT, [argument, row["version"]]
     if conditions:
         context.ask_about(shape, conditions[0], "old", "the value that a write expects")
     return f, argument
+
+
+def _has_old(context: Context, shape: Shape) -> bool:
+    """Whether a record has an expected value. An empty one is padding, unless other such records lack the field."""
+    old = shape.row.get("old")
+    return old not in UNSET or (old is not None and shape.f in context.habits.unconditional)
 
 
 def _ask_about_codes(context: Context, shape: Shape) -> None:
@@ -165,7 +176,7 @@ def recorded_request(context: Context, shape: Shape) -> Entry:
         f, argument = VERSIONED_PUT, [argument, row["version"]]
     elif unused:
         context.ask_about(shape, unused[0], "input", "a member of its argument")
-    if row.get("old") not in UNSET or (f == "cas" and row.get("new") is not None):
+    if _has_old(context, shape) or (f == "cas" and row.get("new") is not None):
         argument = [row.get("old"), argument]
     if members:
         argument = members if argument is None else members | {"value": argument}

@@ -186,7 +186,7 @@ class Responses:
             has_result = entry.result is not None and entry.result is not entry.argument
             if f not in self._habits.finding or has_result:
                 return None
-        is_found = word(flag) not in ("null", "false", "0")
+        is_found = bool(flag)
         # Go writes false on operations that never set the flag. Writes show whether this recorder does.
         is_set = f in self._habits.finding or not self._habits.flags_writes
         if f == "contains" or (f in REMOVALS and is_set and self._is_built_in):

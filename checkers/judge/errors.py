@@ -192,7 +192,9 @@ def _pattern_of(meaning: str, error: str) -> str | None:
         return None
     kind, colon, _ = error.partition(":")
     patterns = (f"{kind}*" if colon else "", _QUOTED.sub("*", error), error)
-    return next((_escaped(text) for text in patterns if hints_at(meaning, text)), None)
+    # A cas that finds no key has not found its expected value either.
+    hinting = (text for text in patterns if hints_at(meaning, text) or hints_at("absent", text))
+    return next(map(_escaped, hinting), None)
 
 
 def _is_bare_failure(op: Op, history: History) -> bool:

@@ -86,6 +86,32 @@ QUESTIONS = {
         [op("put", 1, status="ok"), op("put", 2, status="ok", error="retried"), GET],
         {"ignore=error": "invalid", "error=error": "valid"},
     ),
+    "an unknown error on every write": (
+        [op("put", 1, error="undefined"), op("put", 2, error="undefined"), GET],
+        {"error=error:undefined=null": "invalid"},
+    ),
+    "an unknown word in a flag": (
+        [op("put", 1, nx="ja"), op("put", 2, nx="ja"), op("get", result=2)],
+        {"if_absent=nx:ja=true": "invalid", "if_absent=nx:ja=false": "valid"},
+    ),
+    **{
+        f"a write that expects {empty!r}": (
+            [op("put", empty), PUT, op("put", 2, expected=empty), op("get", result=2)],
+            {"old=expected": "invalid", "ignore=expected": "valid"},
+        )
+        for empty in (0, False, "")
+    },
+    "all writes expect 0": (
+        [op("put", 2, expected=0), op("get", result=2)],
+        {"old=expected": "invalid", "ignore=expected": "valid"},
+    ),
+    **{
+        f"a key named {name}": (
+            [op("put", 1, **{name: 7}), op("put", 2, **{name: 8}), op("get", result=2, **{name: 7})],
+            {f"ignore={name}": "valid"},
+        )
+        for name in ("id", "index", "addr", "address", "uuid")
+    },
 }
 
 
@@ -96,6 +122,40 @@ def test_the_reader_asks(operations, verdicts):
     for answer, verdict in verdicts.items():
         assert f"--field {answer}" in str(question.value)
         assert validity(operations, answer, model="kv") == verdict
+
+
+@pytest.mark.parametrize("name", ["id", "index", "uuid"])
+def test_a_field_that_numbers_the_operations_is_no_question(name):
+    assert validity([one | {name: 10 + n} for n, one in enumerate([PUT, op("put", 2), GET])]) == "invalid"
+
+
+def test_the_zero_that_every_write_has_beside_a_cas_is_no_condition():
+    steps = [op("put", old=0, new=1), op("cas", old=1, new=2), op("put", old=0, new=1), GET]
+    assert validity(steps) == "valid"
+
+
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+@pytest.mark.parametrize(
+    ("true", "false"), [("t", "f"), ("yes", "no"), ("Y", "N"), (1, 0), ("TRUE", "FALSE")]
+)
+def test_the_usual_words_of_a_flag(true, false, write):
+    add, seen, missed = op("add", 1), op("contains", 1, found=true), op("contains", 1, found=false)
+    assert validity([missed, add, seen], write=write, model="set") == "valid"
+    assert validity([add, seen, missed], write=write, model="set") == "invalid"
+    for flag, verdict in ((true, "invalid"), (false, "valid")):
+        steps = [op("put", 1, nx=true), op("put", 2, nx=flag), op("get", result=2)]
+        assert validity(steps, write=write) == verdict
+    failed = op("put", 2, timed_out=true)
+    assert validity([PUT | {"timed_out": false}, failed, GET | {"timed_out": false}], write=write) == "valid"
+
+
+@pytest.mark.parametrize("answer", [{"error": "key not found"}, {"status": 404}])
+def test_a_cas_that_finds_no_key_has_not_found_its_expected_value(answer):
+    done = {"status": 200} if "status" in answer else {}
+    swap = op("cas", [1, 2], **answer)
+    assert validity([swap, PUT | done, GET | done]) == "valid"
+    with pytest.raises(HistoryError, match=r"but invalid with --field '?mismatch="):
+        validity([PUT | done, swap, GET | done])
 
 
 def test_an_initial_value_that_is_a_word():
