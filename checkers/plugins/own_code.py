@@ -172,10 +172,20 @@ def _import_module(option: str, place: str, module_or_file: str, usage: str) -> 
         raise
     except (Exception, SystemExit) as error:  # a script without a main guard may exit when it is imported
         if path and isinstance(error, ModuleNotFoundError):
-            usage = "install that module in the same Python as splitbrain"
+            usage = _remedy_for_missing(error.name or "")
         raise OwnCodeError(
             f"{option} {place} cannot be imported ({type(error).__name__}: {error}); {usage}"
         ) from error
+
+
+def _remedy_for_missing(module: str) -> str:
+    """Never advise installing a package of somebody else that is named like one of ours."""
+    if module.partition(".")[0] in ("splitbrain", "checkers", "harness", "nemesis", "raft"):
+        return (
+            "import the names that `splitbrain docs api` lists, if splitbrain's module is meant; "
+            "`splitbrain docs changelog` has the upgrade steps"
+        )
+    return "install that module in the same Python as splitbrain"
 
 
 def module_from_file(path: Path, name: str = "") -> ModuleType:

@@ -361,10 +361,18 @@ ready = Max()
 """
 
 
-def test_a_missing_dependency_of_a_model_is_to_be_installed(cli, tmp_path):
-    (tmp_path / "needy.py").write_text("import not_installed\n")
+@pytest.mark.parametrize(
+    ("module", "remedy"),
+    [
+        ("not_installed", "install that module"),
+        ("harness.config", "import the names that `splitbrain docs api` lists"),
+        ("splitbrain.harness.gone", "import the names that `splitbrain docs api` lists"),
+    ],
+)
+def test_a_missing_module_is_to_be_installed_unless_it_is_ours(cli, tmp_path, module, remedy):
+    (tmp_path / "needy.py").write_text(f"import {module}\n")
     code, _, err = cli("check", history(tmp_path, *GOOD), "--model", f"{tmp_path}/needy.py:Any")
-    assert (code, "'not_installed'); install that module" in err) == (254, True)
+    assert (code, f"'); {remedy}" in err) == (254, True), err
 
 
 def test_a_model_that_ends_the_program_is_no_pass(cli, tmp_path):
