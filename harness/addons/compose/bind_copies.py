@@ -87,7 +87,8 @@ def copied_sources(own: isolation.Document, *files: Path) -> list[str]:
                 sources.append(source)
         elif os.path.isdir(source):  # noqa: PTH112 - never raises
             raise ConfigError(
-                f"{files[0]} may write to {source} of the engine's machine; add :ro to that mount"
+                f"{files[0]} may write to {source} of the engine's machine; add :ro to that mount, or use a "
+                "volume or a tmpfs"
             )
     return sources
 

@@ -117,17 +117,27 @@ def _unfold_bound_volumes(own: Document) -> None:
         volume.clear()
 
 
-def notices(document: Mapping[str, Any], services: Iterable[str]) -> Iterator[str]:
-    """Yield what the services of an `own_copy` will not find."""
+def notices(
+    document: Mapping[str, Any], services: Collection[str], copied: Iterable[str] = ()
+) -> Iterator[str]:
+    """Yield what the services of an `own_copy` will not find. `copied` are the writable paths that are copied."""
     volumes = _section(document, "volumes")
     for name in services:
         for mount in _mounts(document["services"][name]):
             source = mount.get("source", "")
             if not mount.get("read_only") and _is_existing_storage(volumes.get(source, {})):
                 yield f"{name} gets an empty volume in place of {source}; to use its data, mount it only with :ro"
+    changes = [f"a copy of {source}" for source in dict.fromkeys(copied)]
     for name, network in _section(document, "networks").items():
         if network.get("external"):
-            yield f"the services get a new network in place of {network.get('name', name)}, without your containers"
+            changes.append(f"a new network in place of {network.get('name', name)}")
+    if any(document["services"][name].get("ports") for name in services):
+        changes.append("no published ports")
+    if changes:
+        yield (
+            f"the services get {', and '.join(changes)}; to test the deployment as it is, start it yourself, and "
+            "give --node in place of --file"
+        )
 
 
 def _section(document: Mapping[str, Any], name: str) -> dict[str, Any]:

@@ -127,19 +127,21 @@ def _prepare_project(plan: Plan) -> None:
     """Build the images, reject a file that cannot be isolated, and list what its services will not find."""
     files = plan.config.compose_files
     own = isolation.own_copy(document_of(*files), built_images(*files))
-    for source in map(Path, copied_sources(own, *files)):
+    copied = copied_sources(own, *files)
+    for source in map(Path, copied):
         if source.exists() and is_too_large(source, Path(plan.config.store)):
             raise ConfigError(
                 f"{files[0]} mounts {source}, which has {TOO_LARGE} and would be copied for each run; use a volume, "
                 "put it into the image, or share it with the engine and mount it with :ro"
             )
-    _print_notices(*files)
+    written = [source for source in isolation.writable_sources(own) if source in copied]
+    for notice in isolation.notices(document_of(*files), deployment_of(*files).services, written):
+        _log_once(notice)
 
 
 @once_per_command
-def _print_notices(*files: Path) -> None:
-    for notice in isolation.notices(document_of(*files), deployment_of(*files).services):
-        _log(notice)
+def _log_once(line: str) -> None:
+    _log(line)
 
 
 def _log(line: str) -> None:
