@@ -75,23 +75,22 @@ def command_lines():
             yield from (base64.urlsafe_b64decode(word) for word in words if word.startswith(b"eyJ"))
 
 
-@pytest.mark.parametrize("cluster", ["local", "virtual"])
-def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster):
+BY_OPTION = ("--system", f"{DB}:Web", "--system-option", "http_password=env:MADE_UP")
+
+
+@pytest.mark.parametrize(
+    ("cluster", "variable", "system"),
+    [
+        ("local", "MADE_UP", BY_OPTION),
+        ("virtual", "MADE_UP", BY_OPTION),
+        ("virtual", "MADE_UP_PASSWORD", ("--system", f"{DB}:WebOfShell")),
+    ],
+)
+def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster, variable, system):
     secret = f"made-up-{os.urandom(4).hex()}"
-    argv = [
-        sys.executable,
-        "-m",
-        "splitbrain",
-        "run",
-        "--cluster",
-        cluster,
-        "--system",
-        f"{DB}:Web",
-        *QUIET.split(),
-    ]
-    argv += ["--system-option", "http_password=env:MADE_UP"]
+    argv = [sys.executable, "-m", "splitbrain", "run", "--cluster", cluster, *system, *QUIET.split()]
     seen = set()
-    with subprocess.Popen(argv, cwd=tmp_path, env=os.environ | {"MADE_UP": secret}) as run:
+    with subprocess.Popen(argv, cwd=tmp_path, env=os.environ | {variable: secret}) as run:
         while run.poll() is None:
             seen.update(command_lines())
             time.sleep(0.02)
@@ -101,6 +100,17 @@ def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster):
     assert any(b" Basic " in data for data in stored)
     for spelling in (secret.encode(), base64.b64encode(f"app:{secret}".encode())):
         assert not any(spelling in data for data in (*seen, *stored))
+
+
+@pytest.mark.parametrize(("adapter", "is_kept"), [("Single", True), ("SingleOfShell", False)])
+def test_a_secret_of_the_shell_costs_the_data_only_if_a_node_gets_it(
+    cli, tmp_path, monkeypatch, adapter, is_kept
+):
+    monkeypatch.setenv("MADE_UP_PASSWORD", "made-up-secret")
+    cli("run", *VIRTUAL, "--system", f"{DB}:{adapter}", *QUIET.split(), cwd=tmp_path)
+    done = cli("replay", "store/latest", "--until", "1", cwd=tmp_path)
+    said = done.stdout + done.stderr
+    assert ("data and logs" in said, "but not their data" in said) == (is_kept, not is_kept), said
 
 
 def test_compose_works_on_copies_and_publishes_no_port(cli, tmp_path, engine):
@@ -114,10 +124,12 @@ def test_compose_works_on_copies_and_publishes_no_port(cli, tmp_path, engine):
             "volumes": [f"{DB.with_name('server.py')}:/server.py:ro", "./data:/data"],
             "ports": [f"127.0.0.1:{taken.getsockname()[1]}:7000"],
         }
-        (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"db": service}}))
-        options = ("--cluster", "compose", "--file", "compose.yaml", *QUIET.split())
+        reader = {"image": service["image"], "command": "sleep 99", "init": True, "volumes_from": ["db:ro"]}
+        (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"db": service, "reader": reader}}))
+        options = ("--cluster", "compose", "--file", "compose.yaml", "--node", "db", *QUIET.split())
         done = cli("run", "--system", f"{DB}:Single", *options, cwd=tmp_path)
     assert (done.returncode, list((tmp_path / "data").iterdir())) == (0, []), done.stdout + done.stderr
+    assert f"the services get a copy of {tmp_path / 'data'}, and no published ports; to test" in done.stderr
 
 
 @pytest.mark.parametrize(

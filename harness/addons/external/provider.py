@@ -12,7 +12,6 @@ from pathlib import Path
 
 from splitbrain.harness.addons.external.cluster import ExternalCluster, ExternalMachines, endpoints_of
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.definition.config import Config, addresses
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.contract import System
@@ -106,5 +105,4 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> ExternalCluster:
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
     check(plan, system)  # not every rerun of a stored plan is validated first
-    register_inherited_secrets()  # so that output masks a password from a variable, such as PGPASSWORD
     return ExternalCluster(ExternalMachines(plan, system, run_dir))
