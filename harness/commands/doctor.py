@@ -95,7 +95,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--ssh-key",
         metavar="FILE",
-        help="the private key for --node (default: the agent's keys and ~/.ssh)",
+        help="the private key for --node (default: those that ssh would offer)",
     )
     add(
         "--ssh-known-hosts",

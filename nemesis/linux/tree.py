@@ -7,8 +7,8 @@
    processes that it traces cannot pause unless it keeps running, and it exits by itself when they do.
 4. A kill is over when all processes of the tree are gone (`Kill`). One that is still dying holds its ports and locks.
    Even a zombie keeps its process ID, so a restarted server that checks its PID file would refuse to start.
-5. A process that exits by itself leaves its children behind. They are found by their session, and killed before the
-   next start (`kill_orphans`).
+5. A process that exits by itself leaves its children behind. They are found by their session, or by a parent that
+   adopts them, and killed before the next start (`kill_orphans`).
 """
 
 from __future__ import annotations
@@ -35,13 +35,11 @@ SHELL = (
     "signal() { [ ${1#SIG} = CONT ] || kill -STOP $(tree $2) 2>/dev/null; "
     "kill -${1#SIG} $(tree $2) 2>/dev/null || true; }"
 )
-#: Likewise `in_session LEADER`, without the leader, and `kill_orphans LEADER PID...`, which needs `SHELL` and waits for
-#: at most 2 s. The text has no single quote.
+#: Likewise `in_session LEADER`, without the leader, and `kill_orphans PID...`, which needs `SHELL` and waits for at most
+#: 2 s.
 ORPHANS_SHELL = (
     'in_session() { grep -lsE "[)] . [0-9]+ [0-9]+ $1 " /proc/[0-9]*/stat | cut -d/ -f3 | grep -vx $1; }; '
-    "kill_orphans() { [ $# -gt 1 ] || return 0; leader=$1; shift; dying=; "
-    'for pid in $(in_session $leader); do case " $* " in *" $pid "*) '
-    'dying="$dying $(tree $pid)"; signal KILL $pid;; esac; done; '
+    'kill_orphans() { dying=; for pid; do dying="$dying $(tree $pid)"; signal KILL $pid; done; '
     "for round in $(seq 200); do remaining=; "
     "for pid in $dying; do [ ! -e /proc/$pid ] || remaining=$pid; done; "
     '[ -n "$remaining" ] || break; sleep 0.01; done; }'

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -269,6 +270,27 @@ def test_a_kill_is_over_when_all_processes_of_the_node_are_gone(hosts):
         asyncio.run(site.close())
 
 
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_server_that_has_left_its_session_goes_too(hosts, is_restarted):
+    names, (key, known), pool = hosts
+    site = Site(pool_for(["n1"], [names["n1"]], key, known))
+
+    def daemons():
+        return pool.run("n1", "grep -lsa '^sleep.987' /proc/[0-9]*/cmdline; true").split()
+
+    asyncio.run(site.open())
+    try:
+        site.pool.put("n1", site.directory / "secrets", b"")
+        site.start("n1", ["setsid", "-f", "sleep", "987"], {})
+        assert eventually(lambda: site.describe_exit("n1") and daemons())
+        if is_restarted:
+            site.start("n1", ["sleep", "99"], {})
+            assert daemons() == []
+    finally:
+        asyncio.run(site.close())
+    assert eventually(lambda: daemons() == [], 5)
+
+
 def test_what_was_being_started_while_the_run_ended_goes_too(hosts):
     """A node that was started by a change of membership made its directory again after it was removed."""
     names, (key, known), _ = hosts
@@ -328,7 +350,7 @@ def test_an_unknown_host_key_is_refused(hosts, tmp_path):
 def test_a_key_that_is_refused_is_named(hosts, tmp_path):
     names, (_, known), _ = hosts
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key")], check=True)
-    with pytest.raises(SetupError, match=r"authentication failed; install a key with: ssh-copy-id tester@"):
+    with pytest.raises(SetupError, match=r"failed; name the key with --ssh-key, or .*ssh-copy-id tester@"):
         ssh.probe(tuple(names.values()), str(tmp_path / "key"), known)
 
 
@@ -376,10 +398,17 @@ def test_the_keys_of_an_agent_are_used_as_ssh_uses_them(hosts, tmp_path, monkeyp
             assert pool.run("n1", "whoami") == b"tester\n"
 
 
-def test_a_port_in_use_is_told_in_the_words_of_the_node(hosts, tmp_path):
-    listener = hosts[2].open_channel("n2", "exec python3 -m http.server 8000")
+@pytest.mark.parametrize(
+    ("port", "text"),
+    [
+        (8000, "already has a server on port 8000, which the clients would write to"),
+        (7000, "n2 ended with exit code 255, last output: .*address already in use"),
+    ],
+)
+def test_a_port_in_use_ends_the_run_before_any_operation(hosts, tmp_path, port, text):
+    listener = hosts[2].open_channel("n2", f"exec python3 -m http.server {port}")
     try:
-        listens = "cat /proc/net/tcp | grep -c ':1F40 .* 0A ' || true"
+        listens = f"cat /proc/net/tcp | grep -c ':{port:04X} .* 0A ' || true"
         assert eventually(lambda: int(hosts[2].run("n2", listens)) > 0)
         done = subprocess.run(
             command(tmp_path, hosts, "--fault", "none"), capture_output=True, text=True, check=False
@@ -388,9 +417,7 @@ def test_a_port_in_use_is_told_in_the_words_of_the_node(hosts, tmp_path):
         hosts[2].run("n2", "pkill -f [h]ttp.server || true")
         listener.close()
     assert done.returncode == 255
-    line = done.stderr.strip().splitlines()[-1]
-    assert line.startswith("splitbrain: cluster 'ssh': n2 ended with exit code 255, last output: ")
-    assert "address already in use" in line
+    assert re.search(f"^splitbrain: cluster 'ssh': .*{text}", done.stderr.strip().splitlines()[-1])
     assert eventually(lambda: left_on(hosts) == {}), left_on(hosts)
 
 

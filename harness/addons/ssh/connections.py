@@ -167,7 +167,7 @@ class Pool:
         if isinstance(error, paramiko.AuthenticationException):
             unusable = "".join(f"{why}; " for why in getattr(error, "unusable", ()))
             login = f"{port_option}{host.user}@{host.name}"
-            return f"authentication failed; {unusable}install a key with: ssh-copy-id {login}"
+            return f"authentication failed; {unusable}name the key with --ssh-key, or install one with: ssh-copy-id {login}"
         if isinstance(error, paramiko.ssh_exception.IncompatiblePeer):
             return f"{error}; splitbrain connects with paramiko, so let sshd allow an algorithm that paramiko has"
         errors = list(getattr(error, "errors", {}).values())  # paramiko has one error for each address

@@ -50,6 +50,7 @@ from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import Damage, ProcessState
 
 LOOPBACK = "127.0.0.1"
+FREE_PORT_TIMEOUT_S = 5.0
 
 
 def login_of(config: Config) -> tuple[tuple[str, ...], str | None, str | None]:
@@ -75,6 +76,7 @@ class SshMachines(Machines):
         site = self._site
         await site.open()
         self._addresses = site.addresses
+        await asyncio.gather(*map(self._require_free_port, self._names))
         for node in self._names:
             self._argv("python3", node, self._data)  # collects the secrets of its files and variables
         await site.install(self.shim_kinds, self.service.secret_variables())
@@ -105,6 +107,19 @@ class SshMachines(Machines):
                 [], self.service, self._addresses, f"{LOOPBACK}:{self._balancer_port}", self._scratch,
                 self.log_file(LOAD_BALANCER),
             )  # fmt: skip
+
+    async def _require_free_port(self, node: str) -> None:
+        """Unlike a container or a namespace, a host may run a server of the user's, which would pass for the node."""
+        try:
+            async with asyncio.timeout(FREE_PORT_TIMEOUT_S):
+                _, writer = await asyncio.open_connection(self._addresses[node], self.service.client_port)
+        except OSError:
+            return
+        writer.close()
+        raise SetupError(
+            f"cluster 'ssh': {self._site.pool.hosts[node].shown} already has a server on port "
+            f"{self.service.client_port}, which the clients would write to; stop it, or give the adapter another port"
+        )
 
     def lost_hosts(self) -> Mapping[str, LostHost]:
         return self._site.lost_hosts()

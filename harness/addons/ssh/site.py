@@ -65,18 +65,21 @@ _ADDRESS_SCRIPT = f"""
 set -- $(ip -o -4 address show dev "$2"); echo ${{4%/*}}
 """
 
-# A shell remains as the node's parent, and writes its exit status to the file `exit`. Before that, it writes its
-# session and the processes that remain in it to the file `orphans`. The next start kills those, or else the watchdog.
+# A shell, the *keeper*, is the node's parent, and writes its exit status to the file `exit`. It adopts all that the node
+# leaves behind, also in another session, and stays until the next start or the watchdog kills it with those.
 _START = """
 {tree}; {orphans}
 cd {directory} || exit 1
 . ./secrets
-kill_orphans $(cat orphans 2>/dev/null)
-rm -f exit pid orphans || exit 1
-setsid sh -c '{orphans}
+if keeper=$(cat keeper 2>/dev/null); then
+  kill_orphans $(cat /proc/$keeper/task/*/children 2>/dev/null); signal KILL $keeper
+fi
+rm -f exit pid keeper || exit 1
+setsid python3 -Sc 'import ctypes, os, sys
+ctypes.CDLL(None).prctl({subreaper}, 1); os.execvp("sh", sys.argv[1:])' sh -c 'echo $$ >keeper
 {command} </dev/null >>log 2>&1 & echo $! >pid.new; mv pid.new pid
-wait $!; code=$?; echo $$ $(in_session $$) >orphans
-echo $code >exit.new; mv exit.new exit' </dev/null >/dev/null 2>&1 &
+wait $!; echo $? >exit.new; mv exit.new exit
+while [ -e keeper ]; do sleep 60; done' </dev/null >/dev/null 2>&1 &
 for i in $(seq 500); do [ -s pid ] && exit 0; sleep 0.01; done
 echo "it was not started" >&2; exit 1
 """
@@ -91,17 +94,14 @@ with open("log", "rb") as log:
 """
 
 # {tree} defines the shell function `signal`, which signals a process and all its descendants.
-# The kill is over when all of them are gone. If the host's process 1 reaps no orphans, zombies count as gone after 2 s.
+# The kill is over when all of them are gone.
 _KILL = """
 {tree}
 cd {directory} || exit 1
 signal STOP $(cat pid); pids=$(tree $(cat pid)); signal KILL $(cat pid)
 for i in $(seq 500); do
   remaining=
-  for pid in $pids; do
-    [ -e /proc/$pid ] || continue
-    [ $i -gt 200 ] && grep -qs '^State:.Z' /proc/$pid/status || remaining=$pid
-  done
+  for pid in $pids; do [ ! -e /proc/$pid ] || remaining=$pid; done
   [ -s exit ] && [ -z "$remaining" ] && exit 0
   sleep 0.01
 done
@@ -264,7 +264,11 @@ class Site:
         if "'" in command:
             raise SetupError(f"cluster 'ssh': the command line of {node} needs quotes: {command}")
         script = _START.format(
-            directory=self.directory, command=command, tree=tree.SHELL, orphans=tree.ORPHANS_SHELL
+            directory=self.directory,
+            command=command,
+            tree=tree.SHELL,
+            orphans=tree.ORPHANS_SHELL,
+            subreaper=tree.PR_SET_CHILD_SUBREAPER,
         )
         self.pool.ask(node, script)
 

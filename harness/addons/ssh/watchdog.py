@@ -29,7 +29,7 @@ BEAT_S = 0.25
 # The watchdog's script does this:
 #   1. It creates the run's directory, and prints "ready".
 #   2. It echoes heartbeats (the Python program) until the connection closes or stays silent.
-#   3. It kills the node, whose ID is in the file `pid`, with all its descendants, and those in `orphans`.
+#   3. It kills the node's parent, whose ID is in the file `keeper`, with all its descendants.
 #   4. It finds the node's network device, and removes the network faults from it.
 #   5. It kills every other process whose command line names the directory, and deletes the directory. It repeats that
 #      until the directory is gone, at most 100 times. The line `A || ! B || kill` skips a process that is this shell
@@ -43,14 +43,13 @@ echo ready
 python3 -Sc 'import os, select
 while select.select([0], [], [], {silence_s:g})[0] and (beats := os.read(0, 4096)): os.write(1, beats)'
 {tree}; {orphans}
-signal KILL $(cat $dir/pid 2>/dev/null)
-kill_orphans $(cat $dir/orphans 2>/dev/null)
+kill_orphans $(cat $dir/keeper 2>/dev/null)
 device=$(PATH=$PATH:/sbin:/usr/sbin ip -o addr show to {address} 2>/dev/null | awk '{{print $2; exit}}' | cut -d @ -f 1)
 {sudo} sh -s $device <<'HEAL' >/dev/null 2>&1
 PATH=$PATH:/usr/sbin:/sbin
 {heal}
 HEAL
-# A node that is being started just now is not in `pid` yet, and would make its directory again.
+# A node that is being started just now has no `keeper` yet, and would make its directory again.
 for i in $(seq 100); do
   for process in /proc/[0-9]*; do
     [ $process = /proc/$$ ] || ! grep -qsa $dir $process/cmdline || kill -9 ${{process#/proc/}} 2>/dev/null

@@ -118,7 +118,7 @@ def finish_kill(containers: RunContainers, node: str, descendants: Sequence[int]
 def kill_orphans(containers: RunContainers, node: str) -> None:
     """Kill what a node that exited by itself has left behind: all in the session of Docker's init, but the keeper."""
     orphans = "$(in_session 1 | grep -vx $keeper)"
-    script = f"keeper=$(cat {CONTROL}/keeper) && kill_orphans 1 {orphans}"
+    script = f"keeper=$(cat {CONTROL}/keeper) && kill_orphans {orphans}"
     containers.run(node, f"{tree.SHELL}; {tree.ORPHANS_SHELL}; {script}")
 
 

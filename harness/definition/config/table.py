@@ -199,7 +199,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "ssh_key", "--ssh-key", "FILE", path="file", owner="machine",
-            help="with --cluster ssh: the private key (default: the agent's keys and ~/.ssh)",
+            help="with --cluster ssh: the private key (default: those that ssh would offer)",
         ),
         Setting(
             "ssh_known_hosts", "--ssh-known-hosts", "FILE", path="file", owner="machine",
