@@ -81,7 +81,7 @@ _NAMES = {
     "scan_keys": "keys",
     ANNOTATION: "host hostname server endpoint ip port peer replica leader term nodeid serverid "
     "trace traceid span spanid parentid correlationid msgid opindex seq sequence line lineno unnamed:0 "
-    "attempt attempts retry retries pid logger loglevel severity comment note notes debug run runid seed test testname "
+    "attempt attempts retry retries pid logger loglevel severity comment note notes debug "
     "rtt rttms rttus rttns timeoutms timeouts",
 }
 _ROLES = {name: role for role, names in _NAMES.items() for name in names.split()} | {"": ANNOTATION}

@@ -119,7 +119,7 @@ def _duration_units(
     if not start_unit:
         first = time_columns(records, fields[:1], 1, source)[0][0]
         epoch_unit = next((10**n for n in (0, 3, 6, 9) if first * 10**n // SECOND in _EPOCH_SECONDS), 0)
-    if not start_unit and not duration_unit and (kinds[0] is kinds[1] or not epoch_unit):
+    if not start_unit and not duration_unit and not epoch_unit:
         # Neither has a unit, so assume that they share one. Fractions suggest seconds.
         start_unit = duration_unit = SECOND if float in kinds else 1
     elif (

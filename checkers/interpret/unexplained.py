@@ -107,11 +107,10 @@ def _written(history: History) -> set[tuple[Hashable, Hashable]]:
 
 
 def ask_about_missing_values(history: History, questions: Questions) -> None:
-    """Ask if no write has a value, although the file has data that could be those values."""
+    """Ask if no write has a value."""
     samples = [op for op in history.samples if type(op.process) is int]
     writes = [op for op in samples if op.type == "invoke" and op.f in VALUE_STORING]
-    has_data = any(op.value is not None for op in samples) or any(one.field for one in history.assumptions)
-    if writes and has_data and all(op.value is None for op in writes) and ZEROS not in history.ignored:
+    if writes and all(op.value is None for op in writes) and ZEROS not in history.ignored:
         questions.ask(
             ZEROS,
             f"no {writes[0].f} is invoked with a value: record it in the field value of the invocation, name its field "

@@ -231,7 +231,7 @@ def test_a_completion_need_not_repeat_its_invocation(name, write):
     ("start", "starts", "duration", "short", "long"),
     [
         ("start", (10, 20), "duration", 9, 10),
-        ("start", (1_790_000_000.25, 1_790_000_000.5), "elapsed", 0.125, 0.25),
+        ("start", (1_790_000_000.25, 1_790_000_000.5), "elapsed_s", 0.125, 0.25),
         ("start", (1_790_000_000_000, 1_790_000_000_002), "latency_us", 1999, 2000),
         ("started_at", ("2026-01-01T00:00:00Z", "2026-01-01T01:00:01+01:00"), "took", "999ms", "1s"),
     ],

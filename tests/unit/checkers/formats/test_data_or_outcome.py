@@ -110,7 +110,7 @@ QUESTIONS = {
             [op("put", 1, **{name: 7}), op("put", 2, **{name: 8}), op("get", result=2, **{name: 7})],
             {f"ignore={name}": "valid"},
         )
-        for name in ("id", "index", "addr", "address", "uuid")
+        for name in ("id", "index", "addr", "address", "uuid", "run", "seed")
     },
 }
 
@@ -156,6 +156,26 @@ def test_a_cas_that_finds_no_key_has_not_found_its_expected_value(answer):
     assert validity([swap, PUT | done, GET | done]) == "valid"
     with pytest.raises(HistoryError, match=r"but invalid with --field '?mismatch="):
         validity([PUT | done, swap, GET | done])
+
+
+@pytest.mark.parametrize(("client", "verdict"), [("reader-after-nemesis", "invalid"), ("Nemesis-2", "valid")])
+def test_only_the_nemesis_is_no_client(client, verdict):
+    assert validity([PUT, GET, op("get", result=None, client=client)]) == verdict
+
+
+@pytest.mark.parametrize(("start", "scale"), [(1_700_000_000.5, 0.1), (1_700_000_000 * 10**9, 10**8)])
+def test_a_duration_beside_a_unix_time_needs_a_unit(start, scale):
+    steps = [PUT, op("put", 2), GET]
+    rows = [
+        one | {"client": n, "start": start + n * scale, "duration": 25 * scale} for n, one in enumerate(steps)
+    ]
+    with pytest.raises(HistoryError, match="--field duration_ms=duration"):
+        check(io.StringIO(as_json_lines(rows)))
+
+
+def test_a_write_of_nan_is_no_write_of_null():
+    with pytest.raises(AmbiguousHistoryError, match="no put is invoked with a value"):
+        validity([op("put", float("nan")), op("get", result=None)])
 
 
 def test_an_initial_value_that_is_a_word():
