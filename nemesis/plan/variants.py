@@ -89,7 +89,9 @@ def draw_partitions(topologies: Sequence[Topology], *, one_way: bool = True) -> 
             hearing: Hearing = "none"
             if topology in {"halves", "one", "leader"} and one_way and chance(random, ONE_WAY_PROBABILITY):
                 hearing = pick(random, ("deaf", "mute"))
-            yield Partition(topology=topology, nodes=_group(topology, order, random), hearing=hearing)
+            cuts_nothing = topology in {"majorities-ring", "bridge"} and len(nodes) < 3
+            drawn = "one" if cuts_nothing else topology
+            yield Partition(topology=drawn, nodes=_group(drawn, order, random), hearing=hearing)
 
     return draw
 

@@ -1,10 +1,13 @@
 """Faults as values: JSON and back, what they come to on a cluster, and how bad ones are refused."""
 
+import itertools
 import json
+from random import Random
 
 import msgspec
 import pytest
 
+from splitbrain.nemesis.plan import impacts, variants
 from splitbrain.nemesis.plan.faults import (
     FAULT_TYPES,
     ClockDrift,
@@ -354,3 +357,9 @@ def test_a_plan_is_checked_against_the_nodes():
 def test_a_field_nobody_knows_is_refused():
     with pytest.raises(msgspec.ValidationError, match="unknown field `duraton`"):
         msgspec.json.decode('{"fault":"kill","aim":"one","nodes":["n1"],"duraton":3}', type=Fault)
+
+
+@pytest.mark.parametrize("nodes", [("a", "b"), ("a", "b", "c")])
+def test_each_drawn_partition_cuts_something(nodes):
+    for fault in itertools.islice(variants.draw_partitions(variants.TOPOLOGIES)(nodes, Random(1)), 30):
+        assert impacts.partition_grudge(fault, fault.nodes, nodes), fault
