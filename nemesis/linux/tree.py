@@ -35,8 +35,8 @@ SHELL = (
     "signal() { [ ${1#SIG} = CONT ] || kill -STOP $(tree $2) 2>/dev/null; "
     "kill -${1#SIG} $(tree $2) 2>/dev/null || true; }"
 )
-#: Likewise `in_session LEADER`, without the leader, and `kill_orphans PID...`, which needs `SHELL` and waits for at most
-#: 2 s.
+#: Likewise `in_session LEADER`, without the leader, and `kill_orphans PID...`, which needs `SHELL` and waits for at
+#: most 2 s.
 ORPHANS_SHELL = (
     'in_session() { grep -lsE "[)] . [0-9]+ [0-9]+ $1 " /proc/[0-9]*/stat | cut -d/ -f3 | grep -vx $1; }; '
     'kill_orphans() { dying=; for pid; do dying="$dying $(tree $pid)"; signal KILL $pid; done; '

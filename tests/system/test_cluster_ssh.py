@@ -9,10 +9,12 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from functools import partial, partialmethod
 from pathlib import Path
 
+import paramiko
 import pytest
 
 from splitbrain.harness.addons.ssh import provider as ssh
@@ -419,6 +421,26 @@ def test_a_port_in_use_ends_the_run_before_any_operation(hosts, tmp_path, port, 
     assert done.returncode == 255
     assert re.search(f"^splitbrain: cluster 'ssh': .*{text}", done.stderr.strip().splitlines()[-1])
     assert eventually(lambda: left_on(hosts) == {}), left_on(hosts)
+
+
+def test_a_command_that_ends_at_once_keeps_the_connection(hosts, monkeypatch):
+    """Sshd drops a connection on which the end of the input follows the close of its channel."""
+    send = paramiko.Transport._send_user_message
+
+    def send_late(transport, message):
+        if (
+            message.asbytes()[0] == paramiko.common.MSG_CHANNEL_EOF
+            and threading.current_thread() is not transport
+        ):
+            time.sleep(0.5)
+        send(transport, message)
+
+    monkeypatch.setattr(paramiko.Transport, "_send_user_message", send_late)
+    pool = hosts[2]
+    client = pool.connect("n1")
+    for _ in range(2):
+        assert (pool.run("n1", "sleep 0.1"), pool.execute("n1", "sleep 0.1", 5, 99)[0]) == (b"", 0)
+    assert (pool.run("n1", "cat"), pool.connect("n1")) == (b"", client)
 
 
 def test_commands_are_bounded_and_connections_are_opened_again(hosts):

@@ -45,6 +45,8 @@ THREADS_MAX = 64
 EXTRA_CONNECTIONS_MAX = 12  # for each host
 GREETING_BYTES_MAX = 64 << 10  # what a login may print
 _START_MARK = "splitbrain-starts"
+#: paramiko may send the end of the input after a quick command's channel has closed, and sshd then disconnects.
+_NO_INPUT = "exec </dev/null\n"
 
 logging.getLogger("paramiko").addHandler(logging.NullHandler())  # it also logs the errors that it raises
 
@@ -167,7 +169,8 @@ class Pool:
         if isinstance(error, paramiko.AuthenticationException):
             unusable = "".join(f"{why}; " for why in getattr(error, "unusable", ()))
             login = f"{port_option}{host.user}@{host.name}"
-            return f"authentication failed; {unusable}name the key with --ssh-key, or install one with: ssh-copy-id {login}"
+            remedy = f"name the key with --ssh-key, or install one with: ssh-copy-id {login}"
+            return f"authentication failed; {unusable}{remedy}"
         if isinstance(error, paramiko.ssh_exception.IncompatiblePeer):
             return f"{error}; splitbrain connects with paramiko, so let sshd allow an algorithm that paramiko has"
         errors = list(getattr(error, "errors", {}).values())  # paramiko has one error for each address
@@ -230,11 +233,11 @@ class Pool:
             SetupError: there is no connection.
         """
         with self._channel_limits[node], self._connection(node):
-            channel = self.open_channel(node, command)
+            channel = self.open_channel(node, command if stdin else _NO_INPUT + command)
             try:
                 if stdin:
                     channel.sendall(stdin)
-                channel.shutdown_write()
+                    channel.shutdown_write()
                 out = _read_to_end(channel.recv)
                 error = _read_to_end(channel.recv_stderr)
                 code = channel.recv_exit_status()
@@ -256,8 +259,10 @@ class Pool:
         return what has arrived so far, with the exit code -1.
         """
         out, error = bytearray(), bytearray()
-        with self._channel_limits[node], contextlib.closing(self.open_channel(node, command)) as channel:
-            channel.shutdown_write()
+        with (
+            self._channel_limits[node],
+            contextlib.closing(self.open_channel(node, _NO_INPUT + command)) as channel,
+        ):
             deadline_s = time.monotonic() + timeout_s + COMMAND_TIMEOUT_S
             while max(len(out), len(error)) <= bytes_max:
                 has_ended = channel.closed or (channel.eof_received and channel.exit_status_ready())

@@ -65,8 +65,8 @@ _ADDRESS_SCRIPT = f"""
 set -- $(ip -o -4 address show dev "$2"); echo ${{4%/*}}
 """
 
-# A shell, the *keeper*, is the node's parent, and writes its exit status to the file `exit`. It adopts all that the node
-# leaves behind, also in another session, and stays until the next start or the watchdog kills it with those.
+# A shell, the *keeper*, is the node's parent, and writes its exit status to the file `exit`. It adopts all that the
+# node leaves behind, also in another session, and stays until the next start or the watchdog kills it with those.
 _START = """
 {tree}; {orphans}
 cd {directory} || exit 1
