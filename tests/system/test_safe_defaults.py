@@ -113,6 +113,12 @@ def test_a_secret_of_the_shell_costs_the_data_only_if_a_node_gets_it(
     assert ("data and logs" in said, "but not their data" in said) == (is_kept, not is_kept), said
 
 
+def test_a_server_that_refuses_root_in_its_own_image_gets_the_remedy(cli, tmp_path, engine):
+    options = ("--cluster", "docker", "--image", images.node_image(), *QUIET.split())
+    done = cli("run", "--system", f"{DB}:RefusesRoot", *options, cwd=tmp_path)
+    assert (done.returncode, "set the adapter's `user`" in done.stderr) == (255, True), done.stderr
+
+
 def test_compose_works_on_copies_and_publishes_no_port(cli, tmp_path, engine):
     (tmp_path / "data").mkdir()
     (tmp_path / "data").chmod(0o777)

@@ -307,8 +307,10 @@ class Monitor:
             for name in self._nodes:
                 await self._supervisor.is_up(name)  # records an exit in `supervisor.exits`
             if crashes := unexcused(self._supervisor.exits):  # those that no injected fault explains
+                may_refuse_root = config.image and not self._service.user and " root" in str(crashes[0])
+                advice = ". If it refuses root, set the adapter's `user`" if may_refuse_root else ""
                 raise SetupError(
-                    f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}{self._startup_errors()}"
+                    f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}{advice}{self._startup_errors()}"
                 )
             if crash_loop := wait.hopeless_crash_loop():
                 raise SetupError(

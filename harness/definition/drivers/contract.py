@@ -227,6 +227,7 @@ class System:
         programs: local files to copy to the nodes, such as a server that you built. `start` refers to them by file
             name alone, on any kind of cluster. An executable is on the PATH, so on `local` and `virtual` its
             path must have no colon. Other files, such as a jar or a shared library, are in the node's directory.
+            With `--image`, none is copied.
         packages: the Debian packages that provide the programs. They are installed in node images; on other clusters,
             the error for a missing program lists them.
         install: shell commands, run as root, that install programs in an image if no package provides them.
