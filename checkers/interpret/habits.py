@@ -93,6 +93,7 @@ class Habits:
         acknowledging: those that return ``OK`` or true.
         finding: those whose flag ``found`` is ever true.
         unconditional: those that are ever invoked without the field for an expected value.
+        may_pad_old: whether that field ever has a real value, or is on a cas or a read.
     """
 
     def __init__(self, shapes: Sequence[Shape], records: Records, *, is_whole: bool, is_table: bool) -> None:
@@ -103,16 +104,15 @@ class Habits:
         self.acknowledging: set[str] = set()
         self.finding: set[str] = set()
         self.unconditional: set[str] = set()
+        self.may_pad_old = False
         self.flags_writes = self.reads_padding = self.pads_writes = self.stores_maps = self.has_text_keys = (
             False
         )
         for shape in shapes:
             self.fs.add(shape.f)
             self.has_text_keys |= isinstance(shape.row.get("key"), str)
-            if (is_whole or shape.type == "invoke") and not is_observing(shape.f):
-                self._add_stored(stored_value(shape.row))
-                if shape.row.get("old") is None:
-                    self.unconditional.add(shape.f)
+            if is_whole or shape.type == "invoke":
+                self._add_request(shape.f, shape.row)
             if shape.type != "invoke":
                 self._add_response(shape.f, shape.row, is_table=is_table)
                 response = response_of(shape)
@@ -125,6 +125,14 @@ class Habits:
     def stores_padding(self) -> bool:
         """Whether 0 or the empty string is stored as a value."""
         return not self.written.isdisjoint((0, ""))
+
+    def _add_request(self, f: str, row: Row) -> None:
+        if not is_observing(f):
+            self._add_stored(stored_value(row))
+        if row.get("old") is None:
+            self.unconditional.add(f)
+        elif row["old"] or f == "cas" or is_observing(f):
+            self.may_pad_old = True
 
     def _add_stored(self, value: Any) -> None:
         self.stores_maps |= isinstance(value, dict)

@@ -32,6 +32,7 @@ from splitbrain.checkers.interpret.names import (
     SERIALS,
     field_of,
     role_of,
+    spelling,
     word,
     words_of,
 )
@@ -281,7 +282,9 @@ class Layout:
         self._demote("kind", self.sources("kind"), None if self.has("f") else "f")
         if self.is_whole:
             self._demote("type", self.sources("type"), "outcome" if self.has("f") else "f")
-        self._demote("id", [source for source in self.sources("id") if source.path in SERIALS], None)
+        self._demote(
+            "id", [source for source in self.sources("id") if spelling(source.path) in SERIALS], None
+        )
         self._demote("id", self.sources("id"), ANNOTATION)
         if self.has("version"):  # a get returns the version that it saw
             for path in {"version", "output.version"}.intersection(paths).intersection(self.unknown):

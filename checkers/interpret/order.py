@@ -67,7 +67,7 @@ class EventOrder:
         count = len(self.label)
         if self.time is not None and count_of(self.time, 0) == count:  # it stands for none
             self.time = None
-        repeats_indexes = self._drop_repeated_indexes()
+        self._drop_repeated_indexes()
         if order in ("index", "time") and getattr(self, order) is None and count > 1:
             raise HistoryError(
                 f"{self.questions.source}: not every line has a unique {order}: choose another --order"
@@ -83,22 +83,17 @@ class EventOrder:
             self.is_timed = self.has_own_clock and is_rising(times, 0)
             if order == "auto" and not (self.is_jepsen and self.index is not None):
                 self._compare_with(times)
-        elif order == "auto" and repeats_indexes:
-            self.questions.ask(
-                "order",
-                "an index appears on two lines, as if the file held several runs: give each line a unique index, or "
-                "--order lines if the lines are in the order of events",
-            )
         self.index = counting(0, count) if self.index is None else self.index
         self.time = full(count, 0) if self.time is None else self.time
 
-    def _drop_repeated_indexes(self) -> bool:
-        """Forget the indexes unless they are unique. Return whether they go back, and repeat themselves."""
+    def _drop_repeated_indexes(self) -> None:
+        """Forget the indexes unless they are unique, and ask what else they are."""
         index = self.index
         if index is None or is_rising(index, 1) or is_rising(take(index, sort_order(index)), 1):
-            return False
+            return
         self.index, self.has_new_indexes = None, True
-        return not is_rising(index, 0)  # some programs write 0 on every line
+        if count_of(index, index[0]) < len(index):  # some programs write 0 on every line
+            ask_about_index(self.questions)
 
     def _by_time(self, times: Column) -> Column:
         is_reversed = not is_rising(times, 0) and is_rising(times[::-1], 0)
@@ -173,6 +168,15 @@ class EventOrder:
                 )
             )
         ask_about_units(times, self.questions)
+
+
+def ask_about_index(questions: Questions) -> None:
+    """Ask about a field ``index`` whose values repeat, and so cannot order the events."""
+    questions.ask(
+        "index",
+        "an index appears on two lines: give --field key=index if it selects the object, or --field ignore=index if "
+        "the file holds one run and that field has no bearing on it",
+    )
 
 
 def ask_about_equal_times(questions: Questions, option: str) -> None:

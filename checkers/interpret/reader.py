@@ -50,7 +50,13 @@ from splitbrain.checkers.interpret.meanings import with_stated_meanings
 from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, role_of
 from splitbrain.checkers.interpret.omissions import NO_PROCESS, is_client
 from splitbrain.checkers.interpret.options import FieldMapping
-from splitbrain.checkers.interpret.order import ORDERS, EventOrder, ask_about_equal_times, ask_about_units
+from splitbrain.checkers.interpret.order import (
+    ORDERS,
+    EventOrder,
+    ask_about_equal_times,
+    ask_about_index,
+    ask_about_units,
+)
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Placement, Record, Records
 from splitbrain.checkers.interpret.shorthands import Shorthands
@@ -303,8 +309,11 @@ class Reading:
             processes = _numbers(records, templates)
 
         indexes = [row.get("index") for row in rows]
+        lacks_index = any(map(is_blank, indexes))
+        if lacks_index and layout.has("index") and records.repeats(indexes):
+            ask_about_index(self.questions)
         ordering = EventOrder(
-            index=None if any(map(is_blank, indexes)) else self._integers(records, indexes, "index"),
+            index=None if lacks_index else self._integers(records, indexes, "index"),
             time=self._event_times(records, rows, templates, layout),
             process=processes,
             label=take(array("q", map(_label, templates)), records.shape_of),

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.compiled.arrays import Column, counting
+from splitbrain.checkers.compiled.arrays import Column, count_of, counting
 from splitbrain.checkers.formats.parsed import Parsed
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.calls import hashable
@@ -79,6 +79,12 @@ class Records:
         distinct = {hashable(value): value for value in by_shape}
         column = array("q", (numbers.setdefault(hashable(value), len(numbers)) for value in by_shape))
         return column, list(distinct.values())
+
+    def repeats(self, by_shape: Sequence[Any]) -> bool:
+        """Whether two records have the same value, other than null."""
+        numbers, distinct = self.numbered(by_shape)
+        further_nulls = count_of(numbers, distinct.index(None)) - 1 if None in distinct else 0
+        return len(distinct) + further_nulls < len(numbers)
 
     def integers(self, by_shape: Sequence[int]) -> Column:
         """Return the integer for each record."""

@@ -128,8 +128,7 @@ def _with_condition(context: Context, shape: Shape, argument: Any) -> tuple[str,
         return f, [row.get("old", expected), argument]
 
     conditions = [role for role in _CONDITIONS[1:] if row.get(role) not in UNSET]
-    # Where no cas needs the field, it is there for the writes.
-    if _has_old(context, shape) or (row.get("old") is not None and "cas" not in context.habits.fs):
+    if _has_old(context, shape) or (row.get("old") is not None and not context.habits.may_pad_old):
         conditions.insert(0, "old")
     if len(conditions) > 1:
         context.ask_about(shape, conditions[-1], "old", "its only condition")

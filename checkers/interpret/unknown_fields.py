@@ -7,16 +7,22 @@ is the same on every line, unless its name is that of a parameter.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
-from splitbrain.checkers.compiled.arrays import Column, count_of
 from splitbrain.checkers.history.scans import RANGE_NAMES
 from splitbrain.checkers.interpret.bounds import ask_about_end
 from splitbrain.checkers.interpret.layout import Cells, Layout, ask_about_field
-from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, SERIALS, field_of, is_parameter, word
+from splitbrain.checkers.interpret.names import (
+    REQUESTS,
+    RESPONSES,
+    SERIALS,
+    field_of,
+    is_parameter,
+    spelling,
+    word,
+)
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Records
-from splitbrain.checkers.interpret.words import is_nemesis
+from splitbrain.checkers.interpret.words import event_type, is_nemesis
 
 _PORCUPINE_FIELDS = frozenset({"input", "call", "return"})
 
@@ -42,11 +48,10 @@ def unread_fields(
             yield name
             continue
 
-        numbers, distinct = records.numbered(by_shape)
-        values = [value for value in distinct if value is not None]
+        values = [value for value in records.numbered(by_shape)[1] if value is not None]
         is_constant = len(values) == 1 and by_shape.count(None) == of_clients.count(False)
         is_on_a_range = word(layout.row(cells[shape], "").get("f")) in RANGE_NAMES
-        if (is_constant and not is_parameter(path)) or _is_serial(path, numbers, distinct, layout):
+        if (is_constant and not is_parameter(path)) or _is_serial(path, records, cells, layout):
             yield name
         elif is_on_a_range and outer not in RESPONSES and isinstance(values[0], str | int):
             questions.unknown_fields.append(path)
@@ -55,12 +60,14 @@ def unread_fields(
             ask_about_field(questions, path, values, records.where(shape))
 
 
-def _is_serial(path: str, numbers: Column, distinct: Sequence[Any], layout: Layout) -> bool:
-    """Whether a field only numbers the operations. `numbers` and `distinct` are as from `Records.numbered`."""
-    if path not in SERIALS or (path == "id" and not layout.has("key")):
+def _is_serial(path: str, records: Records, cells: Sequence[Cells], layout: Layout) -> bool:
+    """Whether a field only numbers the operations: no two invocations, and no two other records, share a value."""
+    name = spelling(path)
+    if name not in SERIALS or (name == "id" and not layout.has("key")):
         return False
-    value_count, record_count = len(distinct), len(numbers)
-    if None in distinct:
-        value_count -= 1
-        record_count -= count_of(numbers, distinct.index(None))
-    return record_count <= value_count * (1 if layout.is_whole else 2)
+    of_calls, of_others = [], []
+    for one in cells:
+        types = [event_type(source.translate(one.get(source.path))) for source in layout.sources("type")]
+        of_calls.append(one.get(path) if "invoke" in types else None)
+        of_others.append(None if "invoke" in types else one.get(path))
+    return not records.repeats(of_calls) and not records.repeats(of_others)

@@ -196,7 +196,7 @@ def is_observing(f: str) -> bool:
 
 def is_nemesis(process: Any) -> bool:
     """Whether a process injects faults, and so is no client."""
-    return isinstance(process, str) and field_of(process).rstrip("_0123456789") == "nemesis"
+    return isinstance(process, str) and field_of(process).startswith("nemesis")
 
 
 @lru_cache(1 << 10)

@@ -94,9 +94,9 @@ def register_unresolved_secrets(file: Path) -> None:
     _register(_in_variables(_read_variables(file.parent / ".env")))
 
 
-def register_shell_secrets(*, reaches_nodes: bool) -> None:
-    """Register the secrets in this process's environment, which adapters can read and some nodes inherit."""
-    _register(_in_variables(os.environ), reaches_nodes=reaches_nodes)
+def register_inherited_secrets() -> None:
+    """Register the secrets in this process's environment, for nodes that inherit it."""
+    _register(_in_variables(os.environ))
 
 
 def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
@@ -144,10 +144,10 @@ def _register_service(name: str, service: Mapping[str, Any], directory: Path) ->
         _register(_in_command(list(_strings(command))))
 
 
-def _register(candidates: Iterable[str], *, reaches_nodes: bool = True) -> None:
+def _register(candidates: Iterable[str]) -> None:
     for candidate in candidates:
         if not _NOT_A_SECRET.fullmatch(candidate):
-            masking.register(candidate, reaches_nodes=reaches_nodes)
+            masking.register(candidate)
 
 
 def _in_variables(variables: Mapping[str, str]) -> Iterator[str]:

@@ -352,10 +352,6 @@ def _other_version(recorded_by: version.Version | None) -> str:
 def _notes_on_stop(execution: Execution) -> Iterator[str]:
     """Yield where `--until` has left the data."""
     if execution.plan.until_s is not None:
-        kept = (
-            "logs, but not their data, which may hold secrets,"
-            if masking.may_be_in_nodes()
-            else "data and logs"
-        )
+        kept = "logs, but not their data, which may hold secrets," if masking.known() else "data and logs"
         yield f"stopped at {execution.results.sim_seconds:g} s; the nodes' {kept} are in {execution.run_dir / 'nodes'}"
         yield from execution.results.facts.debugger

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from splitbrain.harness.addons.maelstrom.cluster import MaelstromCluster, tracer_of
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.clusters.deployment_secrets import register_shell_secrets
+from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.clusters.sim import provider as simulator
 from splitbrain.harness.definition.config.credentials.references import resolve
 from splitbrain.harness.definition.config.credentials.settings import map_arguments
@@ -43,7 +43,7 @@ def check(plan: Plan, system: Driver) -> None:
 
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
-    register_shell_secrets(reaches_nodes=True)
+    register_inherited_secrets()
     simulator.check(plan, system)
     # `resolve` replaces the references to credentials in the command by their values.
     return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)

@@ -86,6 +86,7 @@ class VirtualMachines(Machines):
         site_listener: called before each system call at which a fault can be injected (`nemesis.sites`).
         epoch_s: the Unix time at which the simulated clocks start.
         project: the directory of the user's adapter, if there is one.
+        keeps_all_data: whether the nodes' files are kept for inspection, as in a replay that stops early.
     """
 
     _private = PRIVATE  # where servers see the harness's files
@@ -120,6 +121,8 @@ class VirtualMachines(Machines):
         self._views: dict[str, FileView | ContainerView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)
+        # `masking.known()` returns the run's secrets, which the nodes' files might contain.
+        self.keeps_all_data = plan.until_s is not None and not masking.known()
         self._resources = contextlib.ExitStack()
 
     async def open(self, launch: Launch) -> None:
@@ -215,12 +218,7 @@ class VirtualMachines(Machines):
 
     def has_secrets(self) -> bool:
         """Return whether the memory of a node may hold a secret."""
-        return masking.may_be_in_nodes()
-
-    @property
-    def keeps_all_data(self) -> bool:
-        """Whether the nodes' files are kept for inspection, as in a replay that stops early."""
-        return self.plan.until_s is not None and not masking.may_be_in_nodes()
+        return bool(masking.known())
 
     def finish_installation(self) -> None:
         """Do nothing. This hook for subclasses is called when the cluster is ready for the first time."""

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.deployment_secrets import register_shell_secrets
+from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.clusters.local.machines import LocalMachines, build_shims
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.faults import shims
@@ -94,5 +94,5 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    register_shell_secrets(reaches_nodes=True)
+    register_inherited_secrets()
     return RealCluster(LocalMachines(plan, system.service, run_dir, backends.choose(_cached_probe())))

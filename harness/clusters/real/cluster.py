@@ -321,7 +321,7 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     def keep_data(self, *, has_failed: bool) -> None:
         # If the run has secrets, no data is kept: they cannot be masked in files that are compressed or encoded.
-        if not masking.may_be_in_nodes():
+        if not masking.known():
             self.machines.keeps_data, self.machines.fetches_data = True, has_failed
 
     def discard_data(self) -> None:

@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.definition.config.credentials.detection import is_secret
-from splitbrain.harness.definition.config.credentials.masking import known, mask, note_given_to_node
+from splitbrain.harness.definition.config.credentials.masking import known, mask
 from splitbrain.harness.definition.config.obstacles import Obstacle
 from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.drivers import declarations, member_methods
@@ -222,7 +222,6 @@ class ExternalService(Service):
             prepare = _command_lines(system.prepare(node))
             method = "files"
             files, environment = dict(system.files(node)), dict(system.environment)
-            note_given_to_node(str((commands, prepare, files, environment)))
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
                 list(system.search_path), system.bypasses_libc, remove_if_empty=list(system.remove_if_empty),

@@ -34,30 +34,13 @@ _SHORT_ESCAPES = {'"': '"', "/": "/", "'": "'", "\b": "b", "\f": "f", "\n": "n",
 _CREDENTIAL_NAME = rb"""(?i:pass(?:word|wd|phrase)?|pwd?|secret|token|_key|_auth)(?: is)?[\\"',=: ]{1,12}"""
 
 _known: set[str] = set()
-_withheld: set[str] = set()  # those of `_known` that no node has been given
 _public: set[str] = set()  # in lower case
 
 
-def register(value: Any, *, reaches_nodes: bool = True) -> None:
+def register(value: Any) -> None:
     """Mask this value, and the credentials inside it, from now on."""
     text = str(value)
-    secrets = {secret for secret in (text, *embedded_secrets(text)) if len(secret) >= SECRET_CHARS_MIN}
-    if reaches_nodes:
-        _withheld.difference_update(secrets)
-    else:
-        _withheld.update(secrets - _known)
-    _known.update(secrets)
-
-
-def note_given_to_node(text: str) -> None:
-    """Note the commands, files and variables of a node, into which an adapter may have put any secret."""
-    if _withheld and mask(text) != text:
-        _withheld.clear()
-
-
-def may_be_in_nodes() -> bool:
-    """Whether the data or the memory of a node may hold a secret, in a form that cannot be masked."""
-    return bool(_known - _withheld)
+    _known.update(secret for secret in (text, *embedded_secrets(text)) if len(secret) >= SECRET_CHARS_MIN)
 
 
 def register_secrets(settings: Mapping[str, Any]) -> None:

@@ -110,7 +110,7 @@ QUESTIONS = {
             [op("put", 1, **{name: 7}), op("put", 2, **{name: 8}), op("get", result=2, **{name: 7})],
             {f"ignore={name}": "valid"},
         )
-        for name in ("id", "index", "addr", "address", "uuid", "run", "seed")
+        for name in ("id", "_id", "index", "addr", "address", "uuid", "run", "seed")
     },
 }
 
@@ -158,7 +158,9 @@ def test_a_cas_that_finds_no_key_has_not_found_its_expected_value(answer):
         validity([PUT | done, swap, GET | done])
 
 
-@pytest.mark.parametrize(("client", "verdict"), [("reader-after-nemesis", "invalid"), ("Nemesis-2", "valid")])
+@pytest.mark.parametrize(
+    ("client", "verdict"), [("reader-after-nemesis", "invalid"), ("Nemesis-partition", "valid")]
+)
 def test_only_the_nemesis_is_no_client(client, verdict):
     assert validity([PUT, GET, op("get", result=None, client=client)]) == verdict
 
@@ -176,6 +178,36 @@ def test_a_duration_beside_a_unix_time_needs_a_unit(start, scale):
 def test_a_write_of_nan_is_no_write_of_null():
     with pytest.raises(AmbiguousHistoryError, match="no put is invoked with a value"):
         validity([op("put", float("nan")), op("get", result=None)])
+
+
+@pytest.mark.parametrize("name", ["id", "_id", "uuid", "index"])
+@pytest.mark.parametrize("types", [{"invoke"}, {"invoke", "ok"}])
+@pytest.mark.parametrize("order", ["auto", "lines"])
+def test_a_number_that_events_of_two_operations_share_may_be_a_key(name, types, order):
+    events = [
+        {"process": 0, "type": kind, "f": f, "value": value} | ({name: key} if kind in types else {})
+        for f, key, value in (("write", 1, 10), ("write", 2, 20), ("read", 1, 20), ("read", 2, 20))
+        for kind in ("invoke", "ok")
+    ]
+
+    def verdict(*fields):
+        return check(io.StringIO(as_json_lines(events)), fields=fields, order=order).valid
+
+    with pytest.raises(AmbiguousHistoryError, match=f"--field key={name} .*--field ignore={name}"):
+        verdict()
+    assert (verdict(f"key={name}"), verdict(f"ignore={name}")) == ("invalid", "valid")
+
+
+def test_an_id_in_a_request_may_be_a_key():
+    steps = [{"input": {"op": "put", "id": 1, "value": 1}}, {"input": {"op": "get", "id": 2}, "output": 1}]
+    with pytest.raises(AmbiguousHistoryError, match=r"--field key=input\.id"):
+        validity(steps)
+
+
+def test_an_empty_expected_value_beside_real_ones_is_no_condition():
+    steps = [op("put", "a", expected=""), op("put", "b", expected="a"), op("put", "c", expected="")]
+    assert validity([*steps, op("get", result="c")], "old=expected") == "valid"
+    assert validity([PUT | {"old": 0}, GET | {"old": 0}]) == "valid"
 
 
 def test_an_initial_value_that_is_a_word():
