@@ -95,7 +95,7 @@ def register_unresolved_secrets(file: Path) -> None:
 
 
 def register_inherited_secrets() -> None:
-    """Register the secrets in this process's environment, for nodes that inherit it."""
+    """Register the secrets in this process's environment, which adapters and some nodes inherit."""
     _register(_in_variables(os.environ))
 
 

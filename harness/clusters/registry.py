@@ -123,10 +123,10 @@ def check_settings(plan: Plan) -> Driver:
 def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Cluster:
     """Create the cluster for a plan, not yet opened. Only a simulated one can do without a run directory."""
     _check_driver(plan.config, system)
-    if not plan.config.cluster_kind.is_simulated:
+    if system.service is not None and system.service.access == "adapter":
         from splitbrain.harness.clusters import deployment_secrets  # noqa: PLC0415 - slow to load
 
-        deployment_secrets.register_shell_secrets(reaches_nodes=False)
+        deployment_secrets.register_inherited_secrets()  # an adapter can give any of them to a node
     return _provider_for(plan.config).create(plan, system, run_dir)
 
 

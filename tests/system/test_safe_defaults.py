@@ -102,12 +102,10 @@ def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster, va
         assert not any(spelling in data for data in (*seen, *stored))
 
 
-@pytest.mark.parametrize(("adapter", "is_kept"), [("Single", True), ("SingleOfShell", False)])
-def test_a_secret_of_the_shell_costs_the_data_only_if_a_node_gets_it(
-    cli, tmp_path, monkeypatch, adapter, is_kept
-):
+@pytest.mark.parametrize(("system", "is_kept"), [("raft", True), (f"{DB}:Single", False)])
+def test_no_data_is_kept_if_an_adapter_can_read_a_secret(cli, tmp_path, monkeypatch, system, is_kept):
     monkeypatch.setenv("MADE_UP_PASSWORD", "made-up-secret")
-    cli("run", *VIRTUAL, "--system", f"{DB}:{adapter}", *QUIET.split(), cwd=tmp_path)
+    cli("run", *VIRTUAL, "--system", system, *QUIET.split(), cwd=tmp_path)
     done = cli("replay", "store/latest", "--until", "1", cwd=tmp_path)
     said = done.stdout + done.stderr
     assert ("data and logs" in said, "but not their data" in said) == (is_kept, not is_kept), said
