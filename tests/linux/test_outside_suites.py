@@ -73,7 +73,7 @@ def compare(tracer, directory, *suite):
 )
 def test_cpython(host_tracer, tmp_path, module):
     if not importlib.util.find_spec("test") or not importlib.util.find_spec("test.test_socket"):
-        pytest.skip("CPython's tests are not installed; on Debian: apt-get install libpython3-testsuite")
+        pytest.skip("CPython's tests are not installed; on Debian: apt-get install libpython3.11-testsuite")
     compare(host_tracer, tmp_path, f"test.test_{module}")
 
 

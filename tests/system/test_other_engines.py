@@ -131,7 +131,7 @@ def test_the_command_of_make_docker_is_valid(mac, tmp_path):
 
 
 def test_a_store_that_never_syncs_fails_under_power_losses(mac, tmp_path):
-    """Half of the lost keys are overwritten before anybody reads them, so many must be written before the loss."""
+    """Half of the lost keys are overwritten before a client reads them, so many must be written before the loss."""
     loss = {"fault": "power-loss", "aim": "all", "nodes": ["n1"]}
     (tmp_path / "loss.json").write_text(json.dumps([{"start_ms": 2000, "stop_ms": 2500, "fault": loss}]))
     options = ("--fault", "none", "--fault-plan", "loss.json", "--keys", "40", "--rate", "100")
