@@ -127,9 +127,7 @@ def _with_condition(context: Context, shape: Shape, argument: Any) -> tuple[str,
             return f, argument
         return f, [row.get("old", expected), argument]
 
-    conditions = [role for role in _CONDITIONS[1:] if row.get(role) not in UNSET]
-    if _has_old(context, shape) or (row.get("old") is not None and not context.habits.may_pad_old):
-        conditions.insert(0, "old")
+    conditions = _conditions_of(context, shape)
     if len(conditions) > 1:
         context.ask_about(shape, conditions[-1], "old", "its only condition")
     if expected == "":
@@ -145,6 +143,13 @@ def _with_condition(context: Context, shape: Shape, argument: Any) -> tuple[str,
     if conditions:
         context.ask_about(shape, conditions[0], "old", "the value that a write expects")
     return f, argument
+
+
+def _conditions_of(context: Context, shape: Shape) -> list[str]:
+    """Return the roles of the fields that may make a write conditional."""
+    others = [role for role in _CONDITIONS[1:] if shape.row.get(role) not in UNSET]
+    is_only_for_writes = shape.row.get("old") is not None and not context.habits.may_pad_old
+    return ["old", *others] if is_only_for_writes or _has_old(context, shape) else others
 
 
 def _has_old(context: Context, shape: Shape) -> bool:
