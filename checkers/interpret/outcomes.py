@@ -7,7 +7,7 @@
     cas, swapped: false                  mismatch: it found another value
     get, error: "E17"                    a question, since that may mean an absent key
     put, error: "duplicate key"          a question, since that may mean a rejection
-    put, error: "NA", as each put has    a question, since that may stand for no error
+    put, error: "E0", as each put has    a question, since that may stand for no error
     put, ok: false                       a question, since it may have timed out
     put, status: 200, error: "E17"       a question, since they contradict each other
 
@@ -48,7 +48,8 @@ _PRECEDENCE = ("info", "absent", "mismatch", "fail", _UNSURE, "ok")
 _NO_ERROR: tuple[Any, ...] = (None, "", 0, {}, [])
 #: What programs print in place of an error, as `word` spells it.
 _NO_ERROR_WORDS = frozenset(
-    {"<nil>", "%!s(<nil>)", "nil", "null", "none", "no_error", "noerror", "false", "0", "_", "n/a"}
+    {"<nil>", "%!s(<nil>)", "nil", "null", "none", "no_error", "noerror", "no", "false", "0", "_"}
+    | {"n/a", "na", "\\n", "undefined"}
 )
 
 

@@ -7,7 +7,7 @@
 Rules
     1. A field gets its role from an option, or else from its name (`checkers.interpret.layout`).
     2. Annotations are ignored, and so is an unknown field that is the same on every line and no parameter. Any other
-       is a question, except below our own header and in the formats of Jepsen and Porcupine, whose tools ignore them
+       is a question, except below our own header and in the formats of Jepsen, whose tools ignore them
        (`checkers.interpret.unknown_fields`).
     3. The word of an outcome must be known or declared (`checkers.interpret.outcomes`).
     4. Events are ordered by their indexes or lines (`checkers.interpret.order`), and whole operations by their times.

@@ -1,7 +1,7 @@
 """Decides which fields without a role are ignored, and asks about the others.
 
-Ignored are annotations, the fields that Porcupine would ignore, an ID that no two operations share, and a field that
-is the same on every line, unless its name is that of a parameter.
+Ignored are annotations, an ID that no two operations share, and a field that is the same on every line, unless its name
+is that of a parameter.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from splitbrain.checkers.interpret.names import (
     REQUESTS,
     RESPONSES,
     SERIALS,
-    field_of,
     is_parameter,
     spelling,
     word,
@@ -24,8 +23,6 @@ from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.words import event_type, is_nemesis
 
-_PORCUPINE_FIELDS = frozenset({"input", "call", "return"})
-
 
 def unread_fields(
     records: Records, cells: Sequence[Cells], layout: Layout, questions: Questions, *, is_exempt: bool
@@ -33,7 +30,6 @@ def unread_fields(
     """Yield the names of the ignored fields, and ask about the other unknown ones. `is_exempt` ignores them all."""
     process = layout.path("process") if layout.has("process") else ""
     of_clients = [not is_nemesis(one.get(process)) for one in cells]
-    is_porcupine = set(map(field_of, records.shapes[0])) >= _PORCUPINE_FIELDS
     for path in (*layout.annotations, *layout.unknown):
         by_shape = [
             one.get(path) if is_kept else None for one, is_kept in zip(cells, of_clients, strict=True)
@@ -43,8 +39,7 @@ def unread_fields(
             continue
         outer = path.partition(".")[0]
         name = path if outer in (*REQUESTS, *RESPONSES) else outer
-        is_beside_the_operation = is_porcupine and not path.startswith(("input.", "output."))
-        if is_exempt or is_beside_the_operation or path in layout.annotations:
+        if is_exempt or path in layout.annotations:
             yield name
             continue
 

@@ -87,8 +87,8 @@ QUESTIONS = {
         {"ignore=error": "invalid", "error=error": "valid"},
     ),
     "an unknown error on every write": (
-        [op("put", 1, error="undefined"), op("put", 2, error="undefined"), GET],
-        {"error=error:undefined=null": "invalid"},
+        [op("put", 1, error="keiner"), op("put", 2, error="keiner"), GET],
+        {"error=error:keiner=null": "invalid"},
     ),
     "an unknown word in a flag": (
         [op("put", 1, nx="ja"), op("put", 2, nx="ja"), op("get", result=2)],
@@ -198,6 +198,16 @@ def test_a_number_that_events_of_two_operations_share_may_be_a_key(name, types, 
     assert (verdict(f"key={name}"), verdict(f"ignore={name}")) == ("invalid", "valid")
 
 
+def test_a_field_beside_porcupines_may_tell_runs_apart():
+    rows = [
+        {"Input": {"Op": "put", "Key": "x", "Value": "a"}, "Output": {}, "Call": 1, "Return": 2, "Run": 1},
+        {"Input": {"Op": "get", "Key": "x"}, "Output": {"Value": "a"}, "Call": 3, "Return": 4, "Run": 2},
+    ]
+    with pytest.raises(AmbiguousHistoryError, match="--field ignore=run"):
+        check(rows)
+    assert check(rows, fields=["ignore=run"]).valid == "valid"
+
+
 def test_an_id_in_a_request_may_be_a_key():
     steps = [{"input": {"op": "put", "id": 1, "value": 1}}, {"input": {"op": "get", "id": 2}, "output": 1}]
     with pytest.raises(AmbiguousHistoryError, match=r"--field key=input\.id"):
@@ -233,7 +243,9 @@ def test_other_fields_settle_it(read):
     assert validity([PUT, op("get", 1), read]) == "valid"
 
 
-@pytest.mark.parametrize("error", ["<nil>", "%!s(<nil>)", "none", "None", "null", "no error", "-"])
+@pytest.mark.parametrize(
+    "error", ["<nil>", "%!s(<nil>)", "none", "None", "null", "no error", "-", "NA", "\\N", "undefined", "no"]
+)
 @pytest.mark.parametrize("status", [{}, {"status": "ok"}])
 def test_a_word_for_no_error(error, status):
     assert validity([PUT | status, op("put", 2, error=error) | status, GET | status]) == "invalid"
