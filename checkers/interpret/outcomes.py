@@ -202,26 +202,34 @@ class Outcomes:
         if rules_out(meaning, error) or REASONS in self._mapping.ignored:
             return "info"
         if f in LOOKUPS or is_conditional:
-            description = "the value was not the expected one" if is_conditional else "there was no value"
-            topic = f"{meaning}={re.sub('[0-9]+', '0', error)}"
-            if self._questions.is_new(topic):
-                self._questions.ask(
-                    topic,
-                    f"the verdict depends on the error {show(error, 60)} of the {f} on {where}: give "
-                    f"{field_options([f'{meaning}={error[:200]}'])} if it means that {description} (the text may "
-                    f"contain *), or {assume_option(REASONS)} if it says nothing about the data",
-                )
+            self._ask_about_meaning(f, error, meaning, where)
         elif failure is not None and outcome_of(failure[1]) != "info":
             self._ask_about_failure(f, *failure, where)
         elif f not in self._without_error and not self._layout.is_declared("error"):
-            path = self._layout.path("error")
-            self._questions.ask(
-                path,
-                f"no {f} ends without an error, and that on {where} has {show(error, 60)}: give "
-                f"{field_options([f'error={path}:{word(error)[:60]}=null'])} if that stands for no error, or "
-                f"{field_options([f'error={path}'])} if the outcome is unknown",
-            )
+            self._ask_about_placeholder(f, error, where)
         return "info"
+
+    def _ask_about_meaning(self, f: str, error: str, meaning: str, where: object) -> None:
+        """Ask if an error has this meaning, ``absent`` or ``mismatch``."""
+        description = "the value was not the expected one" if meaning == "mismatch" else "there was no value"
+        topic = f"{meaning}={re.sub('[0-9]+', '0', error)}"
+        if self._questions.is_new(topic):
+            self._questions.ask(
+                topic,
+                f"the verdict depends on the error {show(error, 60)} of the {f} on {where}: give "
+                f"{field_options([f'{meaning}={error[:200]}'])} if it means that {description} (the text may "
+                f"contain *), or {assume_option(REASONS)} if it says nothing about the data",
+            )
+
+    def _ask_about_placeholder(self, f: str, error: str, where: object) -> None:
+        """Ask if a text in the field for errors stands for no error."""
+        path = self._layout.path("error")
+        self._questions.ask(
+            path,
+            f"no {f} ends without an error, and that on {where} has {show(error, 60)}: give "
+            f"{field_options([f'error={path}:{word(error)[:60]}=null'])} if that stands for no error, or "
+            f"{field_options([f'error={path}'])} if the outcome is unknown",
+        )
 
     def _ask_about_unknown(
         self, f: str, path: str, cell: Any, cells: Cells, success: str | None, where: object

@@ -17,6 +17,7 @@ import contextlib
 import json
 import math
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, cast
 
 from splitbrain.harness.clusters.base import RefusedError
@@ -307,11 +308,7 @@ class Monitor:
             for name in self._nodes:
                 await self._supervisor.is_up(name)  # records an exit in `supervisor.exits`
             if crashes := unexcused(self._supervisor.exits):  # those that no injected fault explains
-                may_refuse_root = config.image and not self._service.user and " root" in str(crashes[0])
-                advice = ". If it refuses root, set the adapter's `user`" if may_refuse_root else ""
-                raise SetupError(
-                    f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}{advice}{self._startup_errors()}"
-                )
+                raise self._failed_start(str(crashes[0]), logs)
             if crash_loop := wait.hopeless_crash_loop():
                 raise SetupError(
                     f"cluster {config.cluster!r}: {crash_loop}; see its log in {logs}. If it only waits for another "
@@ -330,6 +327,14 @@ class Monitor:
             f"{errors and f'exceptions of the nodes: {errors}; '}see the logs in {logs}"
             f"{self._startup_errors()}"
         )
+
+    def _failed_start(self, crash: str, logs: Path) -> SetupError:
+        """Return the error for a node that has exited before the cluster was ready."""
+        config = self._machines.plan.config
+        message = f"cluster {config.cluster!r}: {crash}; see its log in {logs}"
+        if config.image and not self._service.user and " root" in crash:
+            message += ". If it refuses root, set the adapter's `user`"
+        return SetupError(message + self._startup_errors())
 
     def _startup_errors(self) -> str:
         """Quote the errors of one node that has not started, by preference of one that has exited."""
