@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from splitbrain import HistoryError, check
+from splitbrain import HistoryError, check, read_history
 from splitbrain.checkers.history import AmbiguousHistoryError
 from splitbrain.checkers.interpret import scanning
 from splitbrain.checkers.interpret.options import NO_MAPPING
@@ -206,6 +206,12 @@ def test_a_field_beside_porcupines_may_tell_runs_apart():
     with pytest.raises(AmbiguousHistoryError, match="--field ignore=run"):
         check(rows)
     assert check(rows, fields=["ignore=run"]).valid == "valid"
+
+
+def test_a_final_read_may_say_so_with_a_usual_word(tmp_path):
+    events = [{"process": 0, "type": kind, "f": "read", "final": "t"} for kind in ("invoke", "ok")]
+    (file := tmp_path / "history.jsonl").write_text(as_json_lines(events))
+    assert [event.final for event in read_history(file).lines] == [True, True]
 
 
 def test_an_id_in_a_request_may_be_a_key():
