@@ -33,7 +33,8 @@ BREAKS = {
             "Verdict": "anomaly_names at core failing_index further has_disagreement named_anomalies with_unchecked*",
         }.items()
         for member in members.split()
-    ],
+    ]
+    + ["strategies.*(draw)"],
 }
 
 

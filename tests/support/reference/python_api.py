@@ -175,8 +175,13 @@ def _attribute_meanings(definition: griffe.Class) -> Iterator[tuple[str, str]]:
 
 def _signature(name: str, function: griffe.Function) -> str:
     signature = re.sub(r"\((?:self|cls)\b(?:, )?", "(", function.signature(name=name), count=1)
-    if any(str(decorator.value).endswith("contextmanager") for decorator in function.decorators):
+    decorators = {str(decorator.value).rpartition(".")[2] for decorator in function.decorators}
+    if decorators & {"contextmanager", "asynccontextmanager"}:
         return signature.replace("-> Iterator[", "-> ContextManager[")
+    if "composite" in decorators:  # Hypothesis supplies `draw`, and the caller gets a strategy
+        call, _, drawn_type = signature.rpartition(" -> ")
+        call = re.sub(r"\(draw: st\.DrawFn(?:, /)?(?:, )?", "(", call)
+        return f"{call} -> st.SearchStrategy[{drawn_type}]"
     return f"async {signature}" if "async" in function.labels else signature
 
 

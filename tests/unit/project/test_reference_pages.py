@@ -1,6 +1,7 @@
 """The generated pages of the manual agree with the code. `--update-golden` rewrites what follows their marker."""
 
 import importlib
+import inspect
 import json
 import re
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 
+from splitbrain import strategies
 from tests.support.reference import catalogues, history_schema, python_api
 
 ROOT = Path(__file__).parents[3]
@@ -36,6 +38,13 @@ def test_every_export_has_an_entry(module):
     page = (ROOT / "docs/api.md").read_text(encoding="utf-8")
     entries = re.findall(rf"^### `{module.rpartition('.')[2]}\.(\w+)`$", page, re.MULTILINE)
     assert set(entries) == set(importlib.import_module(module).__all__) - {"__version__"}
+
+
+@pytest.mark.parametrize("name", ["plans", "fault_plans", "valid_histories", "broken_histories"])
+def test_a_strategy_shows_the_parameters_that_a_caller_can_pass(name):
+    page = (ROOT / "docs/api.md").read_text(encoding="utf-8")
+    (shown,) = re.findall(rf"^```python\n{name}\(([^`]*)\) -> st.SearchStrategy", page, re.MULTILINE)
+    assert re.findall(r"(\w+): ", shown) == list(inspect.signature(getattr(strategies, name)).parameters)
 
 
 def test_the_schema_of_histories_is_current_and_rejects_mistakes(golden):
