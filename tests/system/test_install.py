@@ -26,6 +26,7 @@ assert not any(module.__name__.startswith("splitbrain") for module in (raft, har
 run = splitbrain.run(splitbrain.Config(time_limit_s=2, seed=1))
 print(run.valid, run.ops > 0)
 """
+WHY_INTERPRETED = "from splitbrain.checkers import compiled; print(compiled.WHY_INTERPRETED)"
 
 
 def call(*argv, cwd, **env):
@@ -114,7 +115,8 @@ def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, tmp_path):
     assert contents(next((tmp_path / "b").glob("*.whl"))) == made
 
 
-@pytest.mark.parametrize(("source", "which"), [("wheel", -1), ("git", 0)], ids=["newest", "oldest"])
+@pytest.mark.parametrize("source", ["wheel", "git"])
+@pytest.mark.parametrize("which", [0, -1], ids=["oldest", "newest"])
 @pytest.mark.long
 def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     """On the newest and the oldest Python; one package that others have on PyPI is installed before ours, two after."""
@@ -123,8 +125,9 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     pip = [python, "-m", "pip", "install", "-q"]
     call(*pip, OTHERS[0], cwd=tmp_path)
     call(*pip, wheel if source == "wheel" else f"splitbrain @ git+file://localhost{ROOT}", cwd=tmp_path)
-    assert "the checkers are already compiled" in call(command, "warmup", cwd=tmp_path)
-    assert "VALID" in call(command, "run", "--time-limit", "5", "--seed", "1", cwd=tmp_path)
+    assert call(python, "-c", WHY_INTERPRETED, cwd=tmp_path) == "\n"
+    printed = call(command, "run", "--time-limit", "5", "--seed", "1", cwd=tmp_path)
+    assert printed.splitlines()[-1].startswith("VALID ")
     commit = call("git", "rev-parse", "HEAD", cwd=ROOT).strip()
     assert json.loads((tmp_path / "store/latest/version.json").read_text())["commit"] == commit
     call(command, "init", "mydb", cwd=tmp_path)
@@ -133,10 +136,6 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
         in (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
     )
     call(python, "-c", "import docker", cwd=tmp_path)
-    old = "import checkers, harness.definition.config; print(checkers.__name__, harness.definition.config.__name__)"
-    assert (
-        call(python, "-c", old, cwd=tmp_path) == "splitbrain.checkers splitbrain.harness.definition.config\n"
-    )
     call(*pip, *OTHERS[1:], cwd=tmp_path)
     assert call(python, "-c", PROGRAM, cwd=tmp_path) == "valid True\n"
     call(python, "-m", "pip", "uninstall", "-q", "-y", "splitbrain", cwd=tmp_path)
