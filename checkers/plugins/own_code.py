@@ -181,10 +181,7 @@ def _import_module(option: str, place: str, module_or_file: str, usage: str) -> 
 def _remedy_for_missing(module: str) -> str:
     """Never advise installing an unrelated package that is named like one of ours."""
     if module.partition(".")[0] in ("splitbrain", "checkers", "harness", "nemesis", "raft"):
-        return (
-            "import the names that `splitbrain docs api` lists, if splitbrain's module is meant; "
-            "`splitbrain docs changelog` has the upgrade steps"
-        )
+        return "import the names that `splitbrain docs api` lists, if splitbrain's module is meant"
     return "install that module in the same Python as splitbrain"
 
 

@@ -16,7 +16,6 @@ from splitbrain.harness.definition.config.cluster_kinds import (
     ClusterKind,
     cluster_kind,
 )
-from splitbrain.harness.errors import IF_UPGRADED
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 #: The default faults of an application: a system whose nodes have different roles; see docs/applications.md.
@@ -57,10 +56,7 @@ class _ConfigMeta(msgspec.StructMeta):
 
     def __call__(self, *args: Any, **keywords: Any):  # type: ignore[no-untyped-def]  # noqa: ANN204
         # With a return type here, pyright would not check the arguments of `Config`.
-        try:
-            config = super().__call__(*args, **keywords)
-        except TypeError as error:
-            raise TypeError(f"{error}; give Config each setting by its name ({IF_UPGRADED})") from None
+        config = super().__call__(*args, **keywords)
         config.__dict__["_keywords"] = [name for name, value in keywords.items() if value is not None]
         return config
 

@@ -333,7 +333,6 @@ class ExternalDriver(Driver):
         image: str | None = None,
         secrets: Mapping[str, Any] | None = None,
     ) -> None:
-        declarations.reject_former_names(system)
         self._as_given = system
         self.system = self.adapter = system
         register_secrets_of(system)

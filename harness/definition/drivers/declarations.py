@@ -21,22 +21,6 @@ from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.definition.drivers.options import options_of, sets_attribute, with_options
 from splitbrain.harness.errors import ConfigError
 
-#: Former names of attributes. To ignore one would silently change the test.
-RENAMED = {
-    "unfelt": "inapplicable_faults",
-    "calls_kernel": "bypasses_libc",
-    "look_timeout_s": "status_timeout_s",
-}
-
-
-def reject_former_names(system: System) -> None:
-    """Raise `ConfigError` if the adapter sets an attribute that has another name now."""
-    if names := [name for name in RENAMED if sets_attribute(system, name)]:
-        raise ConfigError(
-            f"the system {system.name} sets {' and '.join(names)}, which splitbrain no longer reads; "
-            f"rename {'it' if len(names) == 1 else 'them'} to {' and '.join(RENAMED[name] for name in names)}"
-        )
-
 
 def declared_profile(system: System) -> SystemProfile | None:
     """Return the profile that the adapter names, if any."""

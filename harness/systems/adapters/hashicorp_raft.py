@@ -56,7 +56,6 @@ class HashiCorpRaft(RaftServer):
 
     @derived
     def environment(self) -> Mapping[str, str]:
-        """A server that was compiled from an older release ignores a variable, but would reject a flag."""
         numbers = ("snapshot_entries", "append_entries", "rpcs_in_flight", "cached_entries")
         switches = {
             "RAFTKV_NO_PRE_VOTE": not self.pre_vote,

@@ -107,10 +107,7 @@ class RaftServer(Registers, System):
         return dict(zip(words[::2], map(decode_value, words[1::2]), strict=True))
 
     def digests(self, node: Node) -> dict[int | str, str]:
-        try:
-            index, state, count, commands = self._request(node, self.status_timeout_s, "digest")
-        except (Refused, ValueError) as error:
-            raise OSError("the server is from an older release of splitbrain; compile it again") from error
+        index, state, count, commands = self._request(node, self.status_timeout_s, "digest")
         return {int(index): state, f"command {count}": commands}
 
     def add_member(self, node: Node, via: Node) -> None:

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from splitbrain import Config, checkers
+from splitbrain import checkers
 from tests.support.comparison.versions import RELEASE, ROOT
 from tests.support.reference.shown_names import shown_names
 
@@ -54,12 +54,6 @@ def test_the_other_names_of_the_guides():
     assert checkers.values.FALSE != 0
     assert callable(checkers.linearizations)
     assert issubclass(checkers.WeakPassWarning, Warning)
-
-
-@pytest.mark.parametrize(("args", "keywords"), [(["sim"], {}), ([], {"assume_fixed_primary": True})])
-def test_a_former_call_of_config_leads_to_the_upgrade_steps(args, keywords):
-    with pytest.raises(TypeError, match="splitbrain docs changelog"):
-        Config(*args, **keywords)
 
 
 def commands():

@@ -299,7 +299,6 @@ def _variables(module: Any) -> dict[str, Any]:
 
 def _alias_names(variables: Mapping[str, Any], patch_of: Mapping[int, Patch]) -> Iterator[str]:
     """Yield the names of a module's variables that hold the original of a patch and should be patched too."""
-    # The module's own name, since its key in `sys.modules` may be an old name of this package.
     package = str(variables.get("__name__")).partition(".")[0]
     if package in (OWN_PACKAGE, *IMPORT_SYSTEM) or patch_of.keys().isdisjoint(map(id, [*variables.values()])):
         return
