@@ -365,7 +365,7 @@ ready = Max()
     ("module", "remedy"),
     [
         ("not_installed", "install that module"),
-        ("raft", "import the names that `splitbrain docs api` lists"),
+        ("raft.gone", "import the names that `splitbrain docs api` lists"),
         ("harness.config", "import the names that `splitbrain docs api` lists"),
         ("splitbrain.harness.gone", "import the names that `splitbrain docs api` lists"),
     ],
