@@ -29,7 +29,7 @@ class HashiCorpRaft(RaftServer):
     programs = compiled_server("raftkv")
     bypasses_libc = True
     removed_node_needs_wipe = False
-    # A server that was compiled from an older release logs only the second line, which ends the transfer.
+    # The second line ends a transfer even on a node that has just started, and may be loading its own snapshot.
     snapshot_patterns = ("receiving snapshot", r"(?i)copied .*to local snapshot")
     reads = "log"
     snapshot_entries = 0
