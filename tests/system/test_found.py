@@ -135,7 +135,7 @@ def test_raftos_commits_nothing_after_a_restart(tmp_path, monkeypatch, host_trac
         [sys.executable, "-m", *command.split(), "--store", tmp_path / "store"],
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=300,
     )  # fmt: skip
-    assert "recovery check failed" in run.stdout, run.stdout + run.stderr
+    assert "recovery: reads fail" in run.stdout, run.stdout + run.stderr
 
 
 @pytest.mark.long
