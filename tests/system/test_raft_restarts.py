@@ -177,10 +177,11 @@ def test_five_times_kill_9_of_the_leader_under_load(tmp_path, capsys):
 
 
 @pytest.mark.long
-def test_the_last_release_is_upgraded_node_by_node_under_load(tmp_path):
-    """Snapshots are so frequent that each upgraded node needs one."""
+@pytest.mark.parametrize("commit", ["4f0d933f", RELEASE])
+def test_a_release_is_upgraded_node_by_node_under_load(tmp_path, commit):
+    """Snapshots are so frequent that each upgraded node needs one. 4f0d933f logs no first membership, and no limits."""
     try:
-        source = source_of(RELEASE)
+        source = source_of(commit)
     except MissingCommit as error:
         pytest.skip(str(error))
     in_release = ["env", f"--chdir={source}"]

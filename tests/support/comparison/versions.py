@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[3]
-RELEASE = "4f0d933f"  # the last one, 0.12.0
+RELEASE = "443c3236"  # the last one, 0.13.0
 UNPACKED = ROOT / "build" / "releases"
 COMPILE = "import hatch_build, pathlib; here = pathlib.Path.cwd(); hatch_build.install_kernels(here, here)"
 _unpacking = threading.Lock()
@@ -33,6 +33,13 @@ def require(commit):
         raise MissingCommit(f"this checkout lacks the commit {commit}; fetch it with git fetch --unshallow")
 
 
+def unpack(commit, folder, *paths):
+    """Write a commit's files into the folder: all of them, or those below the paths."""
+    require(commit)
+    archive = subprocess.check_output(["git", "archive", commit, *paths], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+
+
 def source_of(commit):
     """Return the folder with a commit's source and its compiled checkers. It is made once, in about half a minute."""
     require(commit)
@@ -42,8 +49,7 @@ def source_of(commit):
         if not folder.exists():
             UNPACKED.mkdir(parents=True, exist_ok=True)
             partial = Path(tempfile.mkdtemp(dir=UNPACKED))
-            archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
-            subprocess.run(["tar", "-x"], input=archive, cwd=partial, check=True)
+            unpack(commit, partial)
             if (partial / "checkers" / "compiled" / "build.py").exists():
                 subprocess.run([sys.executable, "-c", COMPILE], cwd=partial, check=True)
             try:

@@ -87,7 +87,7 @@ NEEDS = {
 MAIN = """
 import sys
 import importlib, importlib.util
-folder = "search.sweep" if importlib.util.find_spec("splitbrain.harness.search") else "campaign"  # of earlier releases
+folder = "search.sweep" if importlib.util.find_spec("splitbrain.harness.search") else "campaign"  # of 0.10.0
 time_budget = importlib.import_module(f".{folder}.time_budget", "splitbrain.harness")
 from splitbrain.harness.run import deadline
 time_budget.QUICK_S = deadline.JUDGE_EVERY_S = 0.0

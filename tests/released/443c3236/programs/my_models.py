@@ -4,7 +4,7 @@ from splitbrain import Inconsistent, check
 class MaxRegister:
     name = "max-register"
     by_key = True  # optional: each key is an independent object
-    as_recorded = True  # optional: turns off the shorthands below
+    as_recorded = True  # optional: take the operations as the file has them
 
     def initial(self):
         return 0
