@@ -38,7 +38,6 @@ from splitbrain.checkers.compiled.lexer import (
     CLOSE_MAP,
     COLON,
     COMMA,
-    MINUS,
     NEWLINE,
     NO_INTEGER,
     OPEN_MAP,
@@ -103,7 +102,7 @@ class Scanner:
 
     def __init__(self, lexer: Lexer, may_skim: Any) -> None:
         self.indexed = self.timed = self.seen = self.filled = self._skimmable = 0
-        self.paths, self._may_skim, self._logger = Vector(), may_skim, b"jepsen.util"
+        self.paths, self._may_skim = Vector(), may_skim
         self._lexer, self._table, self._is_edn = lexer, lexer.table, lexer.is_edn
 
     def scan(self, data: Bytes, start: int) -> int:
@@ -116,8 +115,12 @@ class Scanner:
                 self._table.release_cells(cell_count)
                 return start
 
-    def scan_log(self, data: Bytes, start: int) -> int:
-        """Like `scan`, for the lines of a Jepsen log that have an event without an error."""
+    def scan_log(self, data: Bytes, start: int, logger: Bytes) -> int:
+        """Like `scan`, for the lines of a Jepsen log that have an event without an error.
+
+        `logger` is the text with which their prefix ends; it is empty if they have no prefix.
+        """
+        self._logger = logger
         while True:
             self._lexer.start(data, start)
             cell_count = self._table.cells.size
@@ -127,15 +130,12 @@ class Scanner:
             start = self._lexer.at + 1
 
     def _read_log_line(self, data: Bytes) -> bool:
-        """Read ``PROCESS :type :f value``, perhaps after the logger's name, and stop at the newline."""
-        start = self._lexer.at
+        """Read ``PROCESS :type :f value`` after the prefix, and stop at the newline."""
+        if len(self._logger) > 0 and not self._pass_logger(data):
+            return False
         process = self._lexer.integer()
         if process < 0 or not self._pass_blanks(data) or data[self._lexer.at] != COLON:
-            if not self._pass_logger(data, start):
-                return False
-            process = self._lexer.integer()
-            if process < 0 or not self._pass_blanks(data):
-                return False
+            return False
         self._label = 0
         if self._read_label_field(_TYPE) == 0 or not self._pass_blanks(data) or data[self._lexer.at] != COLON:
             return False
@@ -162,22 +162,20 @@ class Scanner:
             self._lexer.at += 1
         return self._lexer.at > start
 
-    def _pass_logger(self, data: Bytes, at: int) -> bool:
-        """Move past the logger's name, if it follows a blank, after ASCII in which no colon follows a blank."""
-        while (SPACE <= data[at] < 127 or data[at] == TAB) and not (
-            data[at] <= SPACE and data[at + 1] == COLON
-        ):
+    def _pass_logger(self, data: Bytes) -> bool:
+        """Move past the logger, if it begins a word, after ASCII in which no word begins with a colon."""
+        at = self._lexer.at
+        while data[at] != COLON:
             length = 0
-            while length < len(self._logger) and data[at + 1 + length] == self._logger[length]:
+            while length < len(self._logger) and data[at + length] == self._logger[length]:
                 length += 1
-            if length == len(self._logger):
-                if data[at] not in (SPACE, TAB):
-                    return False
-                at += 1 + length
-                if data[at] == COLON or (data[at] == SPACE and data[at + 1] == MINUS):
-                    at += 1 if data[at] == COLON else 2
-                self._lexer.at = at
+            if length == len(self._logger) and data[at + length] == SPACE:
+                self._lexer.at = at + length
                 return self._pass_blanks(data)
+            while SPACE < data[at] < 127:
+                at += 1
+            if data[at] not in (SPACE, TAB):
+                return False
             at += 1
         return False
 

@@ -5,16 +5,20 @@ Rules of this module
        ``:error``), or one map per line.
     2. ``jepsen-log`` is ``history.txt``, ``jepsen.log`` or console output. An event is a line with
        ``PROCESS<tab>:type<tab>:f<tab>value``, optionally followed by a tab and an error, and optionally preceded by
-       the prefix of the logger `jepsen.util`. Other lines are skipped.
-    3. A file that ends inside an event is truncated, and the events before that one are read. The last line of a
+       a prefix that ends with the name of any logger. Other lines are skipped.
+    3. One logger writes all events of a log: the one with the most. Lines without a prefix count as one logger's.
+       An event of another logger may be an echo or a real operation, so it is skipped and reported as suspect.
+    4. A file that ends inside an event is truncated, and the events before that one are read. The last line of a
        log counts without a newline too, unless its value is missing or incomplete.
 """
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache, partial
+from itertools import islice
 from sys import intern
 from typing import Any, NamedTuple
 
@@ -35,17 +39,22 @@ from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.verdict.words import counted
 
-#: The groups: the logger's prefix, the process, the type, f, and the rest of the line (the value and the error).
+#: A logger's name and what sets it off: ``jepsen.print:``, ``jepsen.util -``, or only a blank if the name has a dot.
+_LOGGER = r"[A-Za-z][\w$-]*+(?:(?:\.[\w$-]++)++(?::| -)?|:| -)"
+#: The shape of an event in a log. The rest of the line has the value and the error.
 _LOG_LINE = lazy_pattern(
-    r"(?:^|(\bjepsen\.util(?: -|:)?[ \t]+))(\d+|:[\w-]+)[ \t]+(:\w+)[ \t]+(:\S+)(?:[ \t]+([^\n]*))?",
+    rf"^(?:(?:[^ \t\n]*+[ \t]++)*?(?P<logger>{_LOGGER}) [ \t]*+)??"
+    r"(?P<process>\d++|:[\w-]++)[ \t]++:(?P<type>\w++)[ \t]++:(?P<f>\S++)[ \t]*+(?P<rest>[^\n]*+)",
     re.MULTILINE,
 )
 _FILLED_LINE = lazy_pattern(r"\S[^\n]*\n?")
 _LIKE_AN_OPERATION = lazy_pattern(r"\t:(?:invoke|ok)\t:")
+_FROM_TYPE_ON = lazy_pattern(rf"[ \t]:(?:{'|'.join(TYPES)})[ \t]++:[^\n]*+")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
 _VECTOR_EVENT = lazy_pattern(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
 #: The fields of an event, in the order in which a log line or a vector has them.
 COLUMNS = ("process", "type", "f", "value", "error")
+Row = tuple[str, str, str, Any, str | None]
 
 
 def is_old_edn(text: str) -> bool:
@@ -55,7 +64,17 @@ def is_old_edn(text: str) -> bool:
 
 def is_log(text: str) -> bool:
     """Whether any line is an event of a Jepsen log."""
-    return next(_log_lines(text), None) is not None
+    return next(_events(text), None) is not None
+
+
+def has_bare_event(text: str) -> bool:
+    """Whether any line is an event without a prefix, as in ``history.txt``."""
+    return any(not event["logger"] for event in _events(text))
+
+
+def has_logged_event(text: str) -> bool:
+    """Whether any line is an event with a logger and Jepsen's tabs, which no string in JSON or EDN has unescaped."""
+    return any(event["logger"] and f"\t:{event['type']}\t:" in event[0] for event in _events(text))
 
 
 def parse_edn(data: bytes, source: str) -> Parsed:
@@ -124,7 +143,7 @@ class Log(NamedTuple):
         open_cell: as in `Parsed`.
     """
 
-    rows: list[tuple[str, str, str, Any, str | None]]
+    rows: list[Row]
     where: Where
     truncation: str
     skipped: int
@@ -139,17 +158,30 @@ def parse_log(data: bytes, source: str) -> Log:
         HistoryError: there are none, or one has an unknown type.
     """
     text = text_of(data, source)
-    complete_text = text if text.endswith("\n") else _without_cut_line(text)
-    where, parse_rest = partial(_where_in_log, text), cache(_value_and_error)
-    rows = []
-    for place, (process, kind, f, rest, offset) in enumerate(_log_lines(complete_text)):
-        if kind[1:] not in TYPES:
+    lines, other_text = _split_log(text)
+    event_counts = Counter(logger for logger, _, kind, _, _ in lines if kind in TYPES)
+    main_logger = max(event_counts, key=event_counts.__getitem__, default=lines[0][0] if lines else "")
+    complete_text = _without_cut_line(text, main_logger)
+    if _LOG_LINE.match(text, len(complete_text)):
+        lines.pop()
+
+    where, parse_rest = partial(_where_in_log, text, main_logger), cache(_value_and_error)
+    rows: list[Row] = []
+    last_rest = ""
+    for logger, process, kind, f, rest in lines:
+        if logger != main_logger:
+            continue
+        if kind not in TYPES:
+            if not logger:  # without a prefix, only the type shows that a line is meant as an event
+                continue
             raise HistoryError(
-                f"{source}: {where(place)} has the type {kind!r}: use one of {', '.join(TYPES)}"
+                f"{source}: {where(len(rows))} has the type ':{kind}': use one of {', '.join(TYPES)}"
             )
+        last_rest = rest.rstrip()
         try:
-            rows.append((process, intern(kind[1:]), intern(f[1:]), *parse_rest(rest)))
+            rows.append((process, intern(kind), intern(f), *parse_rest(last_rest)))
         except EdnDepthError:
+            offset = next(islice(_row_offsets(text, main_logger), len(rows), None))
             raise nesting.too_deep(source, text.count("\n", 0, offset) + 1) from None
     if not rows:
         raise HistoryError(
@@ -158,29 +190,65 @@ def parse_log(data: bytes, source: str) -> Log:
         )
     skipped = sum(1 for _ in _FILLED_LINE.finditer(complete_text)) - len(rows)
     truncation = "" if complete_text is text else _truncation_note(source, len(rows))
-    suspect = _suspect_line(complete_text) if skipped else None
+    may_have_suspect = len(rows) < len(lines) or _LIKE_AN_OPERATION.search(other_text) is not None
+    suspect = _suspect_line(complete_text, main_logger) if may_have_suspect else None
     # A number or a keyword can be cut without a syntax error.
-    is_open = not truncation and rows[-1][4] is None and rest[-1:].isalnum() and text.endswith(rest)
-    return Log(rows, where, truncation, skipped, suspect, ("value", rest) if is_open else None)
+    is_open = not truncation and rows[-1][4] is None and last_rest[-1:].isalnum() and text.endswith(last_rest)
+    return Log(rows, where, truncation, skipped, suspect, ("value", last_rest) if is_open else None)
 
 
-def log_row(line: str) -> tuple[str, str, str, Any, str | None] | None:
-    """Return the `COLUMNS` of one line of a log; None if it has no event.
+class LogLines:
+    """Parses single lines of a log, for a scanner. It gives up where only the whole log can decide.
 
-    Raises:
-        ValueError: it looks like one, but is none.
+    Attributes:
+        logger: the end of the events' prefix, such as ``jepsen.print:``; "" without a prefix; None before any event.
     """
-    if next(_log_lines(line), None) is not None:
-        return parse_log(line.encode(), "").rows[0]
-    if _suspect_line(line) is not None:
-        raise ValueError(line)
-    return None
+
+    def __init__(self) -> None:
+        self.logger: str | None = None
+        self._with_unknown_types: set[str] = set()
+
+    def row(self, line: str) -> Row | None:
+        """Return the event of a line; None if it has none.
+
+        Raises:
+            ValueError: the log needs `parse_log`.
+        """
+        row = None
+        if (match := _LOG_LINE.match(line)) is not None:
+            logger, process, kind, f, rest = match.groups("")
+            if kind in TYPES:
+                if self.logger not in (None, logger):
+                    raise ValueError(line)
+                self.logger = logger
+                row = (process, intern(kind), intern(f), *_value_and_error(rest.rstrip()))
+            elif logger:
+                self._with_unknown_types.add(logger)
+        if self.logger in self._with_unknown_types or (row is None and _LIKE_AN_OPERATION.search(line)):
+            raise ValueError(line)
+        return row
 
 
-def _suspect_line(text: str) -> int | None:
-    for match in _LIKE_AN_OPERATION.finditer(text):
+def _split_log(text: str) -> tuple[list[tuple[str, ...]], str]:
+    """Return the groups of each line that has the shape of an event, and all other lines."""
+    lines, others, end = [], [], 0
+    for line in _LOG_LINE.finditer(text):
+        lines.append(line.groups(""))
+        others.append(text[end : line.start()])
+        end = line.end()
+    return lines, "".join(others) + text[end:]
+
+
+def _suspect_line(text: str, main_logger: str) -> int | None:
+    """Return the number of the first line that looks like an event, but is none of this logger."""
+    for match in _FROM_TYPE_ON.finditer(text):
         start = text.rfind("\n", 0, match.start()) + 1
-        if _LOG_LINE.search(text[start : match.end() + 1]) is None:
+        line = _LOG_LINE.match(text, start)
+        if line is not None and line["type"] in TYPES:
+            is_suspect = (line["logger"] or "") != main_logger
+        else:
+            is_suspect = _LIKE_AN_OPERATION.search(match[0]) is not None
+        if is_suspect:
             return text.count("\n", 0, start) + 1
     return None
 
@@ -192,16 +260,17 @@ def _truncation_note(source: str, count: int) -> str:
     )
 
 
-def _without_cut_line(text: str) -> str:
-    """Remove the last line if it is truncated (rule 3); otherwise return the same object."""
+def _without_cut_line(text: str, logger: str) -> str:
+    """Remove the last line if it is truncated (rule 4); otherwise return the same object."""
     start = text.rfind("\n") + 1
-    line, before = text[start:], text[:start]
-    match = _LOG_LINE.search(line)
-    # A line that does not match may still be the start of an event: a process number, or the logger's name.
-    if not line.strip() or (match is None and not re.match(r"\s*(?:\d+\s*(?::|$)|.*\bjepsen\.util\b)", line)):
-        return text  # the line is no event
-    rest = (match.group(5) or "") if match is not None else ""
-    return text if match is not None and _has_value(rest) else before
+    line = text[start:]
+    if (match := _LOG_LINE.match(line)) is not None:
+        is_cut = not _has_value(match["rest"])
+    elif logger and logger.rstrip(" -:") in line:
+        is_cut = True
+    else:
+        is_cut = re.match(r"\s*\d+\s*(?::|$)", line) is not None  # it begins with a process
+    return text[:start] if is_cut else text
 
 
 def _has_value(rest: str) -> bool:
@@ -213,17 +282,19 @@ def _has_value(rest: str) -> bool:
     return bool(rest.strip(" \t,"))
 
 
-def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:
-    """Yield the process, type, f, remaining text and offset of each event."""
-    for match in _LOG_LINE.finditer(text):
-        logger, process, kind, f, rest = match.groups()
-        # After the logger's prefix, an unknown type is passed on, so that `parse_log` reports it.
-        if logger is not None or kind[1:] in TYPES:
-            yield process, kind, f, (rest or "").rstrip(), match.start()
+def _events(text: str) -> Iterator[re.Match[str]]:
+    """Yield the events of all loggers."""
+    return (line for line in _LOG_LINE.finditer(text) if line["type"] in TYPES)
 
 
-def _where_in_log(text: str, place: int) -> str:
-    return line_of_record(text, (text.rfind("\n", 0, at) + 1 for *_, at in _log_lines(text)), place)
+def _row_offsets(text: str, logger: str) -> Iterator[int]:
+    """Yield the offsets of the lines that `parse_log` reads or rejects, if this logger writes the events."""
+    lines = _LOG_LINE.finditer(text) if logger else _events(text)
+    return (line.start() for line in lines if (line["logger"] or "") == logger)
+
+
+def _where_in_log(text: str, logger: str, place: int) -> str:
+    return line_of_record(text, _row_offsets(text, logger), place)
 
 
 def _value_and_error(rest: str) -> tuple[Any, str | None]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from splitbrain.checkers.formats.jepsen import is_log, is_old_edn
+from splitbrain.checkers.formats.jepsen import has_bare_event, has_logged_event, is_log, is_old_edn
 from splitbrain.checkers.formats.plume import is_plume
 from splitbrain.checkers.history import (
     NoHistoryError,
@@ -60,10 +60,10 @@ def format_of_head(text: str) -> str | None:
     """Return the format that the start of a text shows, or None."""
     # Skip leading whitespace and EDN comments.
     body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
-    # The first test that passes decides. A log with the logger's name is tested first, since it may begin like JSON or
-    # EDN.
+    # The first test that passes decides. A log may begin like JSON or EDN, and a cell of any format may quote a logged
+    # operation. So the surest sign of a log is tested first, and the weakest last.
     forms: tuple[tuple[str, Callable[[], object]], ...] = (
-        ("jepsen-log", lambda: "jepsen.util" in text and is_log(text)),
+        ("jepsen-log", lambda: has_logged_event(text)),
         (
             "json",
             lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _spans_lines(body)),
@@ -73,8 +73,9 @@ def format_of_head(text: str) -> str | None:
         ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
         ("edn", lambda: is_old_edn(body)),
         ("plume", lambda: is_plume(body)),
-        ("jepsen-log", lambda: is_log(text)),
+        ("jepsen-log", lambda: has_bare_event(text)),
         ("csv", lambda: table.header_of(text)),
+        ("jepsen-log", lambda: is_log(text)),
     )
     return next((form for form, fits in forms if fits()), None)
 

@@ -153,7 +153,8 @@ class Reading:
             self.questions.ask(
                 "lines",
                 f"line {suspect}, which looks like an operation, could change the verdict: write it as "
-                f"PROCESS :type :f value with a number for the process, or give {option}",
+                "PROCESS :type :f value with a number for the process, after the same logger as the other "
+                f"operations, or give {option}",
             )
 
     def _use_envelope(self, envelope: Record) -> None:

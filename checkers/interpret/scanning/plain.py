@@ -188,8 +188,14 @@ class LogReader(PlainReader):
 
     def __init__(self, file: File) -> None:
         super().__init__(file, is_last_resort=True)
-        self.scan = self.scanner.scan_log
+        self.scan = self._scan
+        self._lines = jepsen.LogLines()
         self._skipped = 0
+
+    def _scan(self, data: bytes, start: int) -> int:
+        if self._lines.logger is None:  # the parser reads up to the first event, which shows the logger
+            return start
+        return self.scanner.scan_log(data, start, self._lines.logger.encode())
 
     def _start(self, stream: IO[bytes]) -> tuple[Reading, Callable[[int], bytes]]:
         tail = last_line(stream)
@@ -201,7 +207,7 @@ class LogReader(PlainReader):
     def read_record(self, data: bytes, at: int) -> int:
         end = data.find(b"\n", at) + 1
         line = data[at:end].decode()
-        if (row := jepsen.log_row(line)) is not None:
+        if (row := self._lines.row(line)) is not None:
             self._add(dict(zip(jepsen.COLUMNS, row, strict=True)))
         elif line.strip():
             self._skipped += 1

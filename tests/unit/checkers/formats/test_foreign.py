@@ -5,12 +5,18 @@ import json
 import pytest
 
 from splitbrain.checkers import HistoryError, check_linearizable, parse_history
+from splitbrain.checkers.formats.jepsen import parse_log
+from splitbrain.checkers.interpret.detection import format_of_head
 from splitbrain.checkers.judge.choice import default_model
 
 PREFIXES = {
     "that Porcupine keeps": "INFO  jepsen.util - ",
     "of the console": "INFO [2021-02-23 10:31:11,243] jepsen worker 3 - jepsen.util ",
     "of jepsen.log": "2021-02-26 23:39:01,300{GMT}\tINFO\t[jepsen worker 1] jepsen.util: ",
+    "of jepsen.log since 0.3.12": "2026-02-26 23:39:01,300{GMT}\tINFO\t[jepsen worker 1] jepsen.print: ",
+    "of the console since 0.3.12": "INFO\t[jepsen worker 1] jepsen.print: ",
+    "of another layout": "INFO [2026-02-23 10:31:11,243] jepsen worker 3 - my-test.ops ",
+    "of a logger without a namespace": "ops: ",
     "of history.txt": "",
 }
 
@@ -39,6 +45,67 @@ def test_logs_of_every_age(prefix, end):
     assert (history.format, len(history.lines)) == ("jepsen-log", 5)
     assert check_linearizable(history, "etcd-register").valid == "invalid"
     assert check_linearizable(history, "cas-register").valid == "valid"
+
+
+PRINT, CLIENT = "INFO\t[jepsen worker 1] jepsen.print: ", "INFO\t[jepsen worker 1] my.client: "
+
+
+@pytest.mark.parametrize("prefix", PREFIXES.values(), ids=PREFIXES)
+def test_a_folder_with_only_a_log(cli, tmp_path, prefix):
+    (tmp_path / "jepsen.log").write_bytes(log(*STALE[:-1], ("1", ":ok", ":read", "4"), prefix=prefix))
+    assert cli("check", tmp_path).returncode == 1
+
+
+@pytest.mark.parametrize("position", [0, 2, 5])
+@pytest.mark.parametrize(
+    "other",
+    [
+        CLIENT + "2\t:invoke\t:write\tnil\n",
+        CLIENT + "2 :invoke :write nil\n",
+        CLIENT + "retrying 2\t:invoke\t:write\tnil\n",
+        PRINT + "saw 2\t:invoke\t:write\tnil\n",
+        "2\t:invoke\t:write\tnil\n",
+    ],
+)
+def test_an_operation_of_a_second_logger_is_neither_read_nor_dropped_without_a_question(other, position):
+    """As an operation, that write would excuse the stale read."""
+    data = log(*STALE[:position], prefix=PRINT) + other.encode() + log(*STALE[position:], prefix=PRINT)
+
+    with pytest.raises(HistoryError, match=f"line {position + 1}, which looks like an operation"):
+        parse_history(data)
+    history = parse_history(data, fields=["ignore=lines"])
+    assert len(history.lines) == len(STALE)
+
+
+@pytest.mark.parametrize("position", [0, 2, 5])
+def test_an_unknown_type_is_an_error_only_for_the_logger_of_the_operations(position):
+    def with_line_of(prefix):
+        other = log(("3", ":nodes", ":up"), prefix=prefix)
+        return log(*STALE[:position], prefix=PRINT) + other + log(*STALE[position:], prefix=PRINT)
+
+    assert len(parse_history(with_line_of(CLIENT)).lines) == len(STALE)
+    with pytest.raises(HistoryError, match=f"line {position + 1} has the type ':nodes'"):
+        parse_history(with_line_of(PRINT))
+
+
+@pytest.mark.parametrize("cut", ["", "1", "1\t:o", "1\t:ok\t:read"])
+def test_a_log_that_ends_after_the_name_of_its_logger_is_truncated(cut):
+    assert parse_log(log(*STALE, prefix=PRINT) + (PRINT + cut).encode(), "log").truncation
+
+
+@pytest.mark.parametrize(
+    ("form", "text"),
+    [
+        ("jsonl", '{"process": 0, "type": "info", "f": "read", "error": "in my.client: 0 :ok :read 1"}\n'),
+        ("edn", '{:process 0 :type :info :f :read :error "in my.client: 0 :ok :read 1"}\n'),
+        ("csv", "process,type,f,value,error\n0,info,read,,in my.client: 0 :ok :read 1\n"),
+        ("csv", "node\tprocess\ttype\tf\tvalue\nn1.lan\t0\t:invoke\t:read\tnil\n"),
+        ("jepsen-log", "{:name 1}\n" + PRINT + "0\t:invoke\t:read\tnil\n"),
+        ("jepsen-log", PRINT + "0   :invoke :read   nil\n"),
+    ],
+)
+def test_a_cell_that_resembles_a_logged_operation_does_not_make_a_log(form, text):
+    assert format_of_head(text) == form
 
 
 @pytest.mark.parametrize(

@@ -113,6 +113,15 @@ def test_a_timeout_that_does_not_repeat_the_written_value_is_scanned():
     assert isinstance(parse_history(text).lines, Events)
 
 
+@COMPILED
+@pytest.mark.parametrize("prefix", ["", "INFO  jepsen.util - ", "INFO\t[worker 1] jepsen.print: ", "ops: "])
+def test_of_a_log_only_the_first_event_and_other_lines_are_parsed(prefix):
+    events = f"{prefix}0\t:invoke\t:write\t1\n{prefix}0\t:ok\t:write\t1\n" * 50
+    history = parse_history(f"INFO my.db: :node :n1 :up\n{events}".encode())
+    assert isinstance(history.lines, Events)
+    assert list(history.lines.encoded) == [0]
+
+
 def test_events_behave_like_a_list():
     history = parse_history(as_edn(writes(3)))
     lines = history.lines
