@@ -11,6 +11,7 @@ from splitbrain.nemesis.linux.backend import (
     parse,
     probe_script,
 )
+from splitbrain.nemesis.linux.remedies import remedy
 from splitbrain.nemesis.plan.faults import (
     ClockSkew,
     Corrupt,
@@ -63,6 +64,25 @@ def test_reasons_are_the_kernels_own_words():
         "nfqueue: not tried; daemon: not tried"
     )
     assert backend.reason("blocked") == ""
+
+
+@pytest.mark.parametrize(
+    ("reason", "advice"),
+    [
+        ("netem: Error: Specified qdisc kind is unknown.", "modprobe -a sch_netem sch_htb"),
+        ("netem: Error: Specified qdisc not found.", "modprobe -a sch_netem sch_htb"),
+        ("u32: Error: TC classifier not found.", "modprobe cls_u32"),
+        ("Extension mac revision 0 not supported, missing kernel module?", "modprobe -a xt_mac xt_NFQUEUE"),
+        ("Couldn't load match `mac':No such file or directory", "modprobe -a xt_mac xt_NFQUEUE"),
+        ("Table does not exist (do you need to insmod?)", "modprobe iptable_mangle"),
+        ("TABLE_ADD failed (Operation not supported)", "modprobe -a nf_tables nft_compat"),
+        ("htb: sh: 1: tc: not found", "apt-get install iproute2"),
+        ("iptables: command not found", "apt-get install iproute2"),
+        ("can't initialize iptables table `mangle': Permission denied (you must be root)", "run as root"),
+    ],
+)
+def test_advice_names_the_missing_module_or_package(reason, advice):
+    assert advice in remedy(reason)
 
 
 def test_what_has_no_means_is_refused_before_the_run():
