@@ -24,6 +24,8 @@ from collections.abc import Iterator
 
 import msgspec
 
+from splitbrain._open_files import raise_limit
+
 #: The port to which probes connect. Nothing listens there, so a probe is one packet each way, unseen by the system.
 PROBE_PORT = 4
 COUNT_MAX = 100
@@ -90,6 +92,7 @@ def read_lines(source: int) -> Iterator[bytes]:
 
 def main() -> int:
     """Respond to requests until the input ends or falls silent."""
+    raise_limit()  # each probe of a request has a socket
     print("ready", flush=True)  # noqa: T201 - the greeting of the protocol
     for line in read_lines(sys.stdin.fileno()):
         try:

@@ -25,6 +25,8 @@ import sys
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from splitbrain._open_files import raise_limit
+
 HEADER = struct.Struct(">LBL")
 OPEN, DATA, CLOSE = range(3)
 CHUNK_BYTES = 1 << 16
@@ -126,6 +128,7 @@ class Relay:
 
 async def main() -> None:
     """Serve until standard input ends."""
+    raise_limit()  # each client has a connection
     loop, frames = asyncio.get_running_loop(), asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(frames), sys.stdin)
     output, _ = await loop.connect_write_pipe(asyncio.Protocol, sys.stdout)

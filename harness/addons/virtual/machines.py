@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import functools
 import os
-import resource
 import signal
 import socket
 import sys
@@ -27,6 +26,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain._open_files import raised_limit
 from splitbrain.harness.addons.tracing import UPTIME_US, current_cpu
 from splitbrain.harness.addons.virtual import cpu, environment, file_view, streams
 from splitbrain.harness.addons.virtual.container_view import ContainerView
@@ -196,8 +196,7 @@ class VirtualMachines(Machines):
     def _add_disk(self, node: str, root: Path, directories: Mapping[Path, Path]) -> None:
         if not self.fuse.is_used:
             return
-        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # the disk keeps each unsynced file open
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+        self._resources.enter_context(raised_limit())  # the disk keeps each unsynced file open
         rng = self.links.streams.stream(f"virtual/disk/{node}")
         disk = self._disks[node] = VirtualDisk(
             self.hosts[node],

@@ -18,6 +18,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import BinaryIO
 
+from splitbrain._open_files import limit_restorer
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.faults import shims
@@ -214,6 +215,7 @@ class LocalMachines(Machines):
             stderr=subprocess.STDOUT,
             env=environment,
             start_new_session=True,
+            preexec_fn=limit_restorer(),  # noqa: PLW1509 - it takes no lock
         )
 
     def _environment(self, node: str, data: Path) -> dict[str, str]:

@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
+from splitbrain._open_files import raised_limit
 from splitbrain.harness.clusters.real.host import watcher
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SplitbrainError
@@ -81,7 +82,8 @@ class RunLoop:
         self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]], /
     ) -> T:
         """Create the event loop and run on it; a cluster on virtual time overrides this."""
-        with asyncio.Runner() as runner:
+        # Each client of the Raft store, and each that goes through a relay, has sockets in this process.
+        with raised_limit(), asyncio.Runner() as runner:
             runner.get_loop().set_exception_handler(_log_unless_pipe_broke)
             return runner.run(self._run_and_clean_up(main, close))
 

@@ -71,6 +71,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
+from splitbrain._open_files import raise_limit
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.drivers.adapter_client import ERROR_CHARS as ERROR_CHARS  # noqa: PLC0414 - re-export
 from splitbrain.harness.definition.drivers.adapter_client import (
@@ -501,6 +502,7 @@ async def serve(
 
 def main() -> None:
     """Serve on a copy of standard output, and redirect all other output to standard error."""
+    raise_limit()  # each client has a connection
     answers = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)
     asyncio.run(_main(sys.argv[1], answers, *sys.argv[2:4]))

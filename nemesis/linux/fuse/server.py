@@ -17,7 +17,6 @@ from __future__ import annotations
 import importlib
 import json
 import os
-import resource
 import sys
 import threading
 import time
@@ -27,6 +26,7 @@ from random import Random
 
 import msgspec
 
+from splitbrain._open_files import raise_limit
 from splitbrain.nemesis.discards import summarize
 from splitbrain.nemesis.linux.disk import MappedRule
 from splitbrain.nemesis.linux.fuse import mount
@@ -39,7 +39,6 @@ from splitbrain.nemesis.linux.power import Loss
 CACHE_S = 0.1  # for this long the kernel may reuse names and attributes
 TICK_S = 0.02  # a margin, because the kernel rounds `CACHE_S` up to its clock tick
 CLOSE_TIMEOUT_S = 5.0
-DESCRIPTORS = 1 << 16  # the limit on open files; the journal keeps one open for each unsynced file
 
 
 class Commands:
@@ -141,8 +140,7 @@ def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str,
     """Mount, and serve until standard input ends."""
     os.environ["FUSE_LIBRARY_NAME"] = mount.LIBRARY  # only libfuse 3 accepts a device that is already mounted
     binding = importlib.import_module(mount.BINDING)
-    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(limit, DESCRIPTORS), limit))
+    raise_limit()  # the journal keeps each unsynced file open
     sentinel = Sentinel(f"/proc/{pid}/root{mountpoint}")
     journal = Journal(model=model)
     # `fuse_get_context` returns the uid, gid and pid of the process that made the current call.

@@ -23,11 +23,14 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import splitbrain
+from splitbrain import _open_files
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import shim
 
 PACKAGES = ("raft", "nemesis")
+#: The modules directly in `splitbrain` that those packages import.
+MODULES = (Path(splitbrain.__file__), Path(_open_files.__file__))
 NEEDED = ("msgspec>=0.20,<1",)  # what a node imports beside our own packages
 SHIMS = "shims"  # the subdirectory of the compiled shims
 FETCH_TIMEOUT_S = 300
@@ -48,7 +51,8 @@ def architecture(machine: str) -> str:
 def digest() -> str:
     """Return a digest of the code that nodes run, so that an image built from other code is never used."""
     hasher = hashlib.sha256()
-    hasher.update(Path(splitbrain.__file__).read_bytes())
+    for module in MODULES:
+        hasher.update(module.read_bytes())
     for package in PACKAGES:
         root = _package_directory(package)
         for path in sorted(root.rglob("*")):
@@ -78,7 +82,8 @@ def fill(directory: Path, python: str, machine: str, kinds: Iterable[str]) -> li
     """
     ours = directory / "splitbrain"
     ours.mkdir(parents=True)
-    shutil.copy(Path(splitbrain.__file__), ours)
+    for module in MODULES:
+        shutil.copy(module, ours)
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.[ch]")
         shutil.copytree(_package_directory(package), ours / package, ignore=ignored)

@@ -8,6 +8,7 @@ import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 
+from splitbrain._open_files import limit_restorer
 from splitbrain.harness.definition.drivers.node_commands import OUTPUT_BYTES_MAX, CommandResult
 from splitbrain.nemesis.linux import children, tree
 
@@ -20,6 +21,7 @@ async def run_process(argv: Sequence[str], variables: Mapping[str, str] | None =
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         env={**os.environ, **(variables or {})},
+        preexec_fn=limit_restorer(),
     )
 
     def kill() -> None:
