@@ -69,6 +69,7 @@ nav:
       - adapters.md
       - systems.md
       - store.md
+      - exemptions.md
       - sweep-rules.md
       - nightly-rules.md
       - history-rules.md

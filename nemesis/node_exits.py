@@ -1,7 +1,7 @@
 """The rule that decides whether a fault excuses the exit of a node, on every kind of cluster and in scenarios.
 
 An incarnation is one process of a node, from its start to its exit. An exit is excused only by a fault that reached
-that incarnation and can explain the exit's cause (`EXCUSES`). Any other exit is reported as a failure.
+that incarnation and can explain the exit's cause (`nemesis.excuses`). Any other exit is reported as a failure.
 
 >>> NodeExit("n1", 2, "status", "n1 ended with exit code 3").excuse is None
 True
@@ -15,12 +15,14 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 import msgspec
 
-#: The faults and circumstances to which an incarnation can be exposed.
+from splitbrain.nemesis.excuses import EXCUSES
+
+#: The faults and circumstances to which an incarnation can be exposed. Each is the name of an excuse.
 Exposure = Literal[
     "crash-point",  # it reached a point at which the nemesis had set it to crash
     "disk-error",  # one of its writes or syncs failed
@@ -48,25 +50,14 @@ Cause = Literal[
 
 FRAMES_SHOWN = 8
 
-_DISK: tuple[Exposure, ...] = ("disk-error", "damaged-data")
-#: For each cause, the exposures that excuse it. If several apply, the first is reported.
-EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
-    "status": ("crash-point", "shutdown", *_DISK, "dependency", "removal"),
-    "panic": _DISK,
-    "signal": ("crash-point", "shutdown", *_DISK),
-    "crash-point": ("crash-point",),
-    "disk-error": ("declared", *_DISK),
-    "network-error": ("declared", "hang-up", "network", *_DISK),
-    "clock-skew": ("clock-skew", "crash-point", "shutdown", *_DISK),
-    "mistake": ("declared",),
-    "exception": ("declared", *_DISK),
-}
-
 
 def excuse_of(cause: Cause, faults: Iterable[Exposure]) -> Exposure | None:
     """Return the fault that explains an exit or a panic, of those that reached the incarnation."""
-    exposures = set(faults)
-    return next((fault for fault in EXCUSES[cause] if fault in exposures), None)
+    exposures: dict[str, Exposure] = {fault: fault for fault in faults}
+    for name, excuse in EXCUSES.items():
+        if name in exposures and cause in excuse.exit_causes:
+            return exposures[name]
+    return None
 
 
 class CrashStack(NamedTuple):

@@ -67,7 +67,7 @@ REASONS = {
         "fix the election, or add the lines that the message names to the adapter",
     ),
     "inactive-node": Reason(
-        "a node never answered a client, and exchanged no data with its peers",
+        "a node never answered a client, and did not receive the updates",
         "fix the error that the report quotes, and the replication; list a witness in the adapter's `holds_no_data`",
     ),
     "adapter-error": Reason(

@@ -15,7 +15,7 @@ from typing import Any, Protocol, TypeVar
 from splitbrain.harness.definition.drivers.base import CommittedRequests
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.definition.drivers.transport import Transport
-from splitbrain.harness.store.facts import DiskLoss, LogMatch, Recovery
+from splitbrain.harness.store.facts import AdapterFault, DiskLoss, LogMatch, Recovery
 from splitbrain.harness.store.node_events import NodeEvent
 from splitbrain.harness.store.quorums import Step
 from splitbrain.harness.store.replicas import Replicas
@@ -56,6 +56,7 @@ class Observations:
         interference: what has stopped a node, other than a fault or the system: a pause from outside, or our mistake.
         lost_hosts: a message for each host whose connection was lost.
         lost_ns: the last contact with the first of them.
+        adapter_faults, failed_disks: see `harness.store.facts.RunRecord`.
     """
 
     exits: Sequence[NodeExit] = ()
@@ -74,6 +75,8 @@ class Observations:
     interference: Sequence[str] = ()
     lost_hosts: Sequence[str] = ()
     lost_ns: int | None = None
+    adapter_faults: Sequence[AdapterFault] = ()
+    failed_disks: Collection[tuple[str, int]] = ()
 
 
 class OptionalFeatures(Protocol):
@@ -122,10 +125,15 @@ class OptionalFeatures(Protocol):
         del blocked
         return True
 
-    async def has_peer_traffic(self, node: str) -> bool | None:
-        """Return whether a node has talked to another one since the cluster was ready; None if that cannot be seen."""
+    async def bytes_received(self, node: str) -> int | None:
+        """Return a count of the bytes that have reached a node; None if that cannot be seen."""
         del node
         return None
+
+    async def level_with(self, nodes: Collection[str]) -> set[str]:
+        """Return the nodes whose digests are now at the same position as those of one of these."""
+        del nodes
+        return set()
 
     async def packets_sent(self, node: str) -> int:
         """Return a count that rises whenever a node sends something to a client; always 0 if that cannot be seen."""
@@ -149,9 +157,9 @@ class OptionalFeatures(Protocol):
         """Report what a slow start or recovery is waiting for; call it before `open`."""
         del announce
 
-    async def restart_after_disk_errors(self) -> bool:
-        """Restart each node that has had a disk error since its start, and return whether there was one."""
-        return False
+    async def restart_after_disk_errors(self) -> Sequence[str]:
+        """Restart each node that has had a disk error since its start, and return those nodes."""
+        return ()
 
     def describe_threads(self, nodes: Sequence[str]) -> Sequence[str]:
         """Return lines on where the threads of these nodes are."""

@@ -35,10 +35,11 @@ from splitbrain.harness.definition.drivers.options import sets_attribute
 from splitbrain.harness.definition.drivers.wiretap import can_listen_on
 from splitbrain.harness.definition.plan.model import profile_in
 from splitbrain.harness.definition.plan.operations import PlannedOp
-from splitbrain.harness.run.checks.design import undeclared_shards
+from splitbrain.harness.run.checks.design import has_fixed_primary, undeclared_shards
 from splitbrain.harness.run.checks.hints import EVENTUAL_HINT
 from splitbrain.harness.run.checks.participation import check_participation
-from splitbrain.harness.run.node_evidence import NodeEvidence, Send, on_other_keys
+from splitbrain.harness.run.node_evidence import NodeEvidence, on_other_keys
+from splitbrain.harness.run.replication_probe import Send
 from splitbrain.harness.store.facts import SilentNode
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -415,7 +416,8 @@ class Verifier:
         if not claims:
             return Finding(what, "unknown", f"no node reported within {RETRY_S:g} s that it is leader")
         service, is_leaderless = self._cluster.machines.service, self._cluster.monitor.claims.is_leaderless
-        if missing := undeclared_shards(service, claims, is_leaderless=is_leaderless):
+        is_fixed = has_fixed_primary(self._system, self._cluster.machines.plan.config)
+        if missing := undeclared_shards(service, claims, is_leaderless=is_leaderless, is_fixed=is_fixed):
             return Finding(what, "unknown", missing)
         if len(claims) > 1:
             why = (
@@ -506,9 +508,10 @@ class Verifier:
 
         read = PlannedOp(0, 0, *_on_key(probe.read, key))
         write = PlannedOp(0, 0, *_on_key(probe.write(2), key))
-        evidence = NodeEvidence(cluster, connect, [read, write, *on_other_keys(read)])
-        has_peer_traffic = {node: await cluster.has_peer_traffic(node) for node in nodes}
-        return await evidence.silent_nodes(has_peer_traffic, answered)
+        evidence = NodeEvidence(
+            cluster, connect, [read, write, *on_other_keys(read)], settle_s=self._settle_s
+        )
+        return await evidence.silent_nodes(nodes, answered)
 
     async def _check_cas(self, _probe: Probe) -> Finding:
         what = "a cas succeeds only on the expected value"

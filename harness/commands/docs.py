@@ -22,7 +22,7 @@ GROUPS = {
         "recording convert own-workload own-model python coming-from"
     ),
     "Reference: interfaces": (
-        "glossary commands settings api adapters systems store sweep-rules nightly-rules history-rules "
+        "glossary commands settings api adapters systems store exemptions sweep-rules nightly-rules history-rules "
         "docker-rules limits"
     ),
     "Reference: checks and faults": (

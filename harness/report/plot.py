@@ -25,9 +25,10 @@ from splitbrain.harness.report.axes import (
     bands_of,
     label,
 )
-from splitbrain.harness.run.checks.effect import NEVER_NS, Span
+from splitbrain.harness.run.checks.effect import Span
 from splitbrain.harness.store import files, links
 from splitbrain.harness.store.results import Results, StoredFault
+from splitbrain.nemesis.excuses import NEVER_NS
 
 POINTS_MAX = 20_000
 #: The colour and the legend of each outcome.

@@ -10,7 +10,7 @@ from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.rows import Line, Row, notes_last
-from splitbrain.harness.run.checks import exercise, gaps, judge, reach, report
+from splitbrain.harness.run.checks import exercise, gaps, judge, reach, report, used_excuses
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.signature import Signature, by_relevance, describe
 from splitbrain.harness.run.execute import Execution
@@ -132,7 +132,7 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
         elif check.valid == "valid":
             notes += report.check_lines(check)
     if results.verdict == "valid":
-        lines += _coverage(execution)
+        lines += [*used_excuses.rows(results.excuses), *_coverage(execution)]
     elif figures := exercise.of_checks(execution.checks):
         notes += figures.busy_machine_notes()
     lines += [*notes, *report.node_clock_lines(facts), *repeatability]

@@ -32,6 +32,7 @@ from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.faults.injector import Injector
 from splitbrain.harness.store.facts import BARE_MAJORITY, FaultRecord, LateMajority, Recovery
+from splitbrain.nemesis.excuses import DAMAGED_CLUSTER, Grant
 from splitbrain.nemesis.plan.faults import Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -58,8 +59,7 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
             return  # a majority may lack a shard; the check `declarations` asks whether there are any
 
     voters = recovery.voters or run.plan.nodes
-    need_not_serve = {*recovery.damaged, *recovery.removed}
-    candidates = [node for node in run.plan.nodes if node in voters and node not in need_not_serve]
+    candidates = [node for node in run.plan.nodes if node in voters and not recovery.excuse_for(node)]
     size = majority(len(voters))
     if size == len(voters):  # no voter can be cut off
         return
@@ -135,7 +135,10 @@ async def _probe_with_leader(
     while unserved := set(candidates) - served:
         leader = await run.cluster.leader()
         if recovery.damaged and leader not in candidates:
-            return  # a damaged leader may lack what the others need
+            run.record.excuses.append(
+                Grant(DAMAGED_CLUSTER)
+            )  # a damaged leader may lack what the others need
+            return
         wanted = unserved - {leader, *recovery.maybe_removed} or unserved
         preferred = sorted(
             candidates, key=lambda node: (node != leader, node not in wanted, node in recovery.maybe_removed)

@@ -1,18 +1,19 @@
 """Decides which nodes of a healthy cluster take no part in it. A run and `splitbrain verify` both ask that.
 
-A node takes part if it exchanges data with another node (a *peer*), or if it serves clients itself. A node that fails
-this test, or refuses the clients that it should serve, is reported as *silent*. A *replica* holds a copy of the data,
-and a *shard* only a part of the keys:
+A node takes part if it serves clients itself, or if it receives the updates. A node that fails this test, or refuses
+the clients that it should serve, is reported as *silent*. A *replica* holds a copy of the data, and a *shard* only a
+part of the keys:
 
-    node          talks to peers   a client that connects to it           result
-    a follower    yes              is served                              takes part
-    a standby     yes              is refused                             is reported
-    a shard       no               is served, for some keys               takes part
-    a dead copy   no               is refused, or served by another node  is reported, and rules out a pass
-    no server     no               finds nothing there                    is reported
+    node          receives updates   a client that connects to it           result
+    a follower    yes                is served, perhaps by another node     takes part
+    a standby     yes                is refused                             is reported
+    a shard       no                 is served, for some keys               takes part
+    a dead copy   no                 is refused, or served by another node  is reported, and rules out a pass
+    no server     not asked          finds nothing there                    is reported
 
 A client library (a *driver*) that is given all hosts may send a request elsewhere, and a connection alone proves
-nothing. So a node without peers counts as serving only if it is seen to send packets while its requests succeed.
+nothing. So a node counts as serving only if it is seen to send packets while its requests succeed. Equal digests show
+that it receives the updates, and otherwise `replication_probe` looks.
 
 The requests stay out of the history. They may have effects, so a run makes them after its final reads.
 
@@ -22,27 +23,31 @@ it has the same image and listens on `port`. Only the adapter's `holds_no_data` 
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import string
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 
 from msgspec.structs import replace
 
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.run.replication_probe import (
+    QUICK_ATTEMPTS,
+    Attempt,
+    ReplicationProbe,
+    Send,
+    UnseenError,
+    patient_attempts,
+)
 from splitbrain.harness.store.facts import SilentNode
 
 #: A node must send packets during so many successful requests. With fewer, it may just be closing an old connection.
 RESPONSES_MIN = 4
 SEARCH_S_MAX = 5.0  # for each node, to find a request that it serves
-#: A replica must send a packet for each of so many updates, at the latest this long after the last.
-UPDATES, REPLICATION_S = 8, 0.5
 SERVED_ELSEWHERE = "another node served its requests"
 NO_CLIENT_ROLE = "its role serves no clients"
 
-#: Performs a request, and returns its error; "" if it was served.
-Send = Callable[[PlannedOp], Awaitable[str]]
 #: Opens a client whose only node is this one.
 Connect = Callable[[str], AbstractAsyncContextManager[Send]]
 
@@ -66,74 +71,89 @@ class NodeEvidence:
 
     Args:
         requests: those that the system serves when healthy; at least one. The first is tried first.
+        settle_s, backoff_s: how long a replica may take to copy an update; and to reconnect after the faults.
     """
 
-    def __init__(self, cluster: Cluster, connect: Connect, requests: Sequence[PlannedOp]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        connect: Connect,
+        requests: Sequence[PlannedOp],
+        *,
+        settle_s: float = 0.0,
+        backoff_s: float = 0.0,
+    ) -> None:
         self._cluster, self._connect, self._requests = cluster, connect, requests
+        self._patient_attempts = patient_attempts(settle_s, backoff_s)
 
     async def silent_nodes(
-        self, has_peer_traffic: Mapping[str, bool | None], answered: Collection[str]
+        self, nodes: Sequence[str], answered: Collection[str], excused: Collection[str] = ()
     ) -> dict[str, SilentNode]:
-        """Return the silent nodes, by name. This may send requests.
+        """Return those of the nodes that are silent, by name. This sends requests.
 
-        A node that is not meant to serve clients is silent only if it has no peer traffic.
-
-        Args:
-            has_peer_traffic: for each node; None if the cluster cannot see that.
-            answered: the nodes whose clients have already been served, by whichever node.
+        `answered` are the nodes whose clients have already been served, by whichever node. No time is spent on
+        waiting for those that are `excused`.
         """
-        client_nodes = self._cluster.client_nodes  # those whose role is to serve clients
-        errors: dict[str, str] = {}
-        for node, has_traffic in has_peer_traffic.items():
-            error = await self._why_silent(node, has_traffic=has_traffic, has_answered=node in answered)
-            if error:
-                errors[node] = error
-
+        cluster, client_nodes = self._cluster, self._cluster.client_nodes
+        errors = await self._why_silent(nodes, answered, self._requests[:1])
         serving = [node for node in client_nodes if node not in errors]
+        replicas = [node for node in errors if await cluster.is_copy_of(node, serving or client_nodes)]
+        # By replica, whether it receives the updates; None if that cannot be seen.
+        gets_updates: dict[str, bool | None] = dict.fromkeys(replicas)
+        if replicas:
+            level = await cluster.level_with(serving)
+            gets_updates |= {node: True for node in replicas if node in level}
+
+        def unproven() -> list[str]:
+            return [node for node in replicas if node in errors and not gets_updates[node]]
+
+        gets_updates |= await self._probe(unproven(), serving, QUICK_ATTEMPTS)
+        for node in unproven():  # it may be a shard, and serve other requests than the first
+            if not await self._why_silent([node], answered, self._requests):
+                del errors[node]
+                serving.append(node)
+        awaited = [node for node in unproven() if node not in excused]
+        gets_updates |= await self._probe(awaited, serving, self._patient_attempts)
+
         silent = {}
         for node, error in errors.items():
-            is_replica = await self._cluster.is_copy_of(node, serving or client_nodes)
-            has_client_role = node in client_nodes
-            found = SilentNode(error, has_peer_traffic[node], is_replica, has_client_role)
-            # A replica without traffic seems dead. Before it is called so, watch it while updates are made.
-            if found.is_dead_replica and serving and await self._try_replication(node, via=serving[0]):
-                found = found._replace(has_peer_traffic=True)
-            if found.has_client_role or not found.has_peer_traffic:
-                silent[node] = found
+            # If no client was refused, only a replica without updates is worth a word.
+            if error not in (NO_CLIENT_ROLE, SERVED_ELSEWHERE) or node in unproven():
+                silent[node] = SilentNode(error, gets_updates.get(node), is_replica=node in replicas)
         return silent
 
-    async def _why_silent(self, node: str, *, has_traffic: bool | None, has_answered: bool) -> str:
-        """Return why a node seems to serve no client; "" if it does, or need not."""
+    async def _why_silent(
+        self, nodes: Sequence[str], answered: Collection[str], requests: Sequence[PlannedOp]
+    ) -> dict[str, str]:
+        """Return the nodes that are not seen to serve one of these requests, each with the reason."""
         client_nodes = self._cluster.client_nodes
-        if node not in client_nodes:
-            return NO_CLIENT_ROLE if has_traffic is False else ""
-        if has_traffic is False and len(client_nodes) > 1:  # another node may have answered in its place
-            return await self._search_for_request(node, has_answered=has_answered)
-        if has_answered:
-            return ""
-        async with self._connect(node) as send:
-            return await send(self._requests[0])
+        errors = {}
+        for node in nodes:
+            if node not in client_nodes:
+                errors[node] = NO_CLIENT_ROLE
+            elif len(client_nodes) > 1:  # another node may have answered in its place
+                errors[node] = await self._search_for_request(node, requests, has_answered=node in answered)
+        return {node: error for node, error in errors.items() if error}
 
-    async def _try_replication(self, node: str, via: str) -> bool:
-        """Send updates to `via`, and return whether `node` sends packets meanwhile, as a live replica would.
+    async def _probe(
+        self, nodes: Sequence[str], via: Sequence[str], attempts: Sequence[Attempt]
+    ) -> dict[str, bool]:
+        """Send updates to the nodes `via`, and return whether each of `nodes` gets them; {} if that cannot be seen."""
+        updates = [request for request in self._requests if not request.is_read]
+        if not (nodes and updates):
+            return {}
+        async with self._cluster.without_polls(), contextlib.AsyncExitStack() as stack:
+            senders = via or self._cluster.client_nodes
+            clients = [await stack.enter_async_context(self._connect(node)) for node in senders]
+            try:
+                receivers = await ReplicationProbe(self._cluster, clients, updates).receivers(nodes, attempts)
+            except UnseenError:
+                return {}
+        return {node: node in receivers for node in nodes}
 
-        `has_peer_traffic` may have missed that: it can come from tables of sockets, which forget a reset connection.
-        """
-        update = next((request for request in self._requests if not request.is_read), None)
-        if update is None:
-            return False
-        # The harness's own polls for a node's status would also make it send packets.
-        async with self._cluster.without_polls(), self._connect(via) as send:
-            # The first update opens the connection, for which a driver may ask every host for its role.
-            await send(update)
-            before = await self._packets_of([node])
-            for _ in range(UPDATES):
-                if await send(update):
-                    return False  # after an error, the driver's questions to all hosts would be counted
-            await asyncio.sleep(REPLICATION_S)
-            return await self._packets_of([node]) - before >= UPDATES
-
-    async def _search_for_request(self, node: str, *, has_answered: bool) -> str:
+    async def _search_for_request(
+        self, node: str, requests: Sequence[PlannedOp], *, has_answered: bool
+    ) -> str:
         """Look for a request that a node serves itself. Return "" if there is one, and else the reason."""
         cluster = self._cluster
         others = [other for other in cluster.client_nodes if other != node]
@@ -142,7 +162,7 @@ class NodeEvidence:
         async with cluster.without_polls(), self._connect(node) as send:
             end_ns = cluster.now_ns() + SEARCH_S_MAX * 1e9
             others_before = await self._packets_of(others)
-            for request in self._requests:
+            for request in requests:
                 if cluster.now_ns() > end_ns:
                     break
                 # This attempt may also open the connection, for which a driver may ask every host for its role.

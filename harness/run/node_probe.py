@@ -1,12 +1,12 @@
 """Gathers evidence during a run that each node of the cluster takes part.
 
 A client moves on when a node rejects it, so one working node can serve all of a run's operations (its *load*), and hide
-that the others are dead. A node gives *evidence* by answering a client, or by traffic with the other nodes, its peers.
+that the others are dead. A node gives *evidence* by answering a client, or by receiving the updates.
 To get it, a *probe* sends a request to one node alone, through the system's *adapter*.
 
 A fault may put a working node out of service for good, so the nodes are looked at twice:
 
-    before the first fault   each node's traffic is noted, and one that has not answered the load gets a read
+    before the first fault   each node that has not answered the load gets a read
     after the final reads    `harness.run.node_evidence` decides, with what is known by then
 """
 
@@ -15,16 +15,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator
 
 from splitbrain.harness.definition.drivers.contract import CONNECT
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
-from splitbrain.harness.run.node_evidence import NodeEvidence, Send, on_other_keys
+from splitbrain.harness.run.node_evidence import NodeEvidence, on_other_keys
+from splitbrain.harness.run.replication_probe import Send
+from splitbrain.harness.run.settling import declared_settle_s
 
 FIRST_PROBE_S = 1.0  # by then the load has usually reached every node
-PAUSE_S = 2.0  # between probes, while a node has given no evidence
-LAST_PROBES = 3  # the most attempts after the final reads
 REPEATED_MAX = 16  # at most so many of the load's reads, and so many of its updates, are repeated as probes
 
 
@@ -42,7 +42,6 @@ class NodeProbe:
         self._answered: set[str] = set()
         #: By node, the error of its first failed probe. It is the one to report, since faults may cause later ones.
         self._first_errors: dict[str, str] = {}
-        self._has_peer_traffic: dict[str, bool | None] = dict.fromkeys(self._nodes)  # None: not known
         self._events_seen = 0  # how many events of the run's history have been read
         self._attempts = itertools.count()  # numbers the clients of the probes
 
@@ -50,7 +49,7 @@ class NodeProbe:
 
     @contextlib.asynccontextmanager
     async def watching(self) -> AsyncIterator[None]:
-        """Probe the nodes before the first fault, and then until each has given some evidence."""
+        """Probe the nodes before the first fault."""
         if not self._nodes:
             yield
             return
@@ -63,18 +62,10 @@ class NodeProbe:
             await asyncio.gather(task, return_exceptions=True)
 
     async def _watch(self) -> None:
-        """Probe until each node has been reached, has peer traffic, or is one whose traffic cannot be seen."""
         halfway_to_faults_s = [event.start_ms / 1000 / 2 for event in self._run.plan.faults]
         await asyncio.sleep(min([FIRST_PROBE_S, *halfway_to_faults_s]))
-        # Include the nodes that have answered, since another may have done so in their place.
-        await self._note_traffic(self._nodes)
-        while True:  # the end of the load cancels this
-            self._note_answers()
-            if self._unreached:
-                await asyncio.gather(*map(self._probe, self._unreached))
-            if all(self._has_peer_traffic[node] is not False for node in self._unreached):
-                return
-            await asyncio.sleep(PAUSE_S)
+        self._note_answers()
+        await asyncio.gather(*map(self._probe, self._unreached))
 
     async def _probe(self, node: str) -> None:
         """Send a request without an effect. Where the adapter has none, only connect."""
@@ -89,12 +80,8 @@ class NodeProbe:
             error = await send(request or PlannedOp(at_us=0, worker=0, f=CONNECT, key=None))
         if error:
             self._first_errors.setdefault(node, error)
-        else:
-            self._unreached.remove(node)
-            if request is not None:  # a connection alone proves nothing
-                self._answered.add(node)
-        if node not in self._answered:
-            await self._note_traffic([node])
+        elif request is not None:  # a connection alone proves nothing
+            self._answered.add(node)
 
     # -- after the final reads
 
@@ -104,15 +91,18 @@ class NodeProbe:
         if not self._nodes or not (requests := self._successful_requests()):
             return  # if nothing has succeeded, other checks say so
         self._note_answers()
-        evidence = NodeEvidence(run.cluster, self._client_of, requests)
-        for attempt in range(LAST_PROBES):
-            if attempt:  # a node may still be recovering
-                await asyncio.sleep(PAUSE_S)
-            await self._note_traffic(self._nodes)
-            silent = await evidence.silent_nodes(self._has_peer_traffic, self._answered)
-            # Try again only for a node that should hold a copy of the data, but has no peer traffic.
-            if not any(node.is_dead_replica for node in silent.values()):
-                break
+        recovery = run.record.recovery
+        if recovery is not None and recovery.is_stuck:
+            return  # the run has failed, and its nodes would only time out
+        evidence = NodeEvidence(
+            run.cluster,
+            self._client_of,
+            requests,
+            settle_s=declared_settle_s(run.plan.config, run.components.system.adapter) or 0.0,
+            backoff_s=recovery.timeout_s if recovery is not None and run.record.faults else 0.0,
+        )
+        excused = [node for node in self._nodes if recovery is not None and recovery.excuse_for(node)]
+        silent = await evidence.silent_nodes(self._nodes, self._answered, excused)
         for name, node in sorted(silent.items()):
             run.record.silent_nodes[name] = node._replace(error=self._first_errors.get(name, node.error))
 
@@ -144,15 +134,6 @@ class NodeProbe:
             if op.node is not None and (op.type == "ok" or op.error == "mismatch"):
                 self._answered.add(op.node)
         self._unreached = [node for node in self._unreached if node not in self._answered]
-
-    async def _note_traffic(self, nodes: Iterable[str]) -> None:
-        """Ask the cluster whether these nodes talk to their peers. Traffic that was seen once is not forgotten."""
-        for node in nodes:
-            if self._has_peer_traffic[node]:
-                continue
-            seen = await self._run.cluster.has_peer_traffic(node)
-            if seen is not None:
-                self._has_peer_traffic[node] = seen
 
     @contextlib.asynccontextmanager
     async def _client_of(self, node: str, workload: str = "") -> AsyncIterator[Send]:

@@ -28,6 +28,7 @@ from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.store.facts import Recovery
 from splitbrain.harness.store.performed import final_of_used_keys
+from splitbrain.nemesis.excuses import DAMAGED_CLUSTER, SECOND_RESTART, Grant
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.faults import Disk
@@ -187,7 +188,8 @@ class FinalPhase:
             await self._restart_after_full_disks(may_need_restart=may_need_restart)
         await self._await_service(workers, is_healed=is_healed)
         is_stuck = record.recovery is not None and record.recovery.is_stuck
-        if may_need_restart and is_stuck and await cluster.restart_after_disk_errors():
+        if may_need_restart and is_stuck and (restarted := await cluster.restart_after_disk_errors()):
+            record.excuses.append(Grant(SECOND_RESTART, tuple(restarted)))
             await self._await_service(workers, is_healed=is_healed)
         with waiting(self._announce, "the replicas to reach the same position"):
             if record.recovery is None:  # no real nodes; a user's cluster may not take the argument
@@ -216,16 +218,14 @@ class FinalPhase:
             return
         if not system.persists_data or "kill" in system.inapplicable_faults:
             return
+        lacks_writes = bool(write_probe.writes_to_repeat(run.recorder.ops, max(ends_ns)))
         if not may_need_restart:
             with waiting(self._announce, "every node to be ready again, and for a leader", self._timeout_s):
                 recovery = await run.cluster.recover()
-            if (
-                recovery is None
-                or recovery.unready
-                or write_probe.writes_to_repeat(run.recorder.ops, max(ends_ns))
-            ):
+            if recovery is None or recovery.unready or lacks_writes:
                 return
-        await run.cluster.restart_after_disk_errors()
+        if (restarted := await run.cluster.restart_after_disk_errors()) and lacks_writes:
+            run.record.excuses.append(Grant(SECOND_RESTART, tuple(restarted)))
 
     async def _await_service(self, workers: Sequence[Worker], *, is_healed: bool) -> None:
         cluster, record = self._run.cluster, self._run.record
@@ -399,11 +399,13 @@ class FinalPhase:
     async def _probe_writes(self, recovery: Recovery) -> None:
         """Check that a write succeeds again, unless the system is excused or already known not to have recovered."""
         run = self._run
-        # Excuses: a fault is still active, a fault destroyed data, or a node crashed, which is reported separately.
-        is_excused = not recovery.is_healed or recovery.damaged or unexcused(run.cluster.exits())
-        if is_excused or recovery.unready or recovery.read_error is not None:
-            return
+        if not recovery.is_healed or unexcused(run.cluster.exits()) or recovery.is_stuck:
+            return  # the run has not passed anyway
         healed_ns = max((fault.stopped_ns or 0 for fault in run.record.faults), default=0)
+        if recovery.damaged and await self._is_cluster_damaged(recovery):
+            if write_probe.writes_to_repeat(run.recorder.ops, healed_ns):
+                run.record.excuses.append(Grant(DAMAGED_CLUSTER))
+            return
         connect = functools.partial(run.unrecorded_client, "probe")
         started_ns = run.cluster.now_ns()
         with waiting(self._announce, "a write to succeed", recovery.timeout_s):
@@ -411,6 +413,13 @@ class FinalPhase:
                 run.recorder.ops, healed_ns, connect, recovery.timeout_s
             )
         self._note_wait(recovery, started_ns)
+
+    async def _is_cluster_damaged(self, recovery: Recovery) -> bool:
+        """Return whether the nodes that have kept their data may be unable to serve without the others."""
+        run = self._run
+        if not (run.design.is_majority_enough and recovery.has_intact_majority(run.plan.nodes)):
+            return True
+        return not run.design.is_leaderless and await run.cluster.leader() in recovery.damaged
 
     def _note_wait(self, recovery: Recovery, started_ns: int) -> None:
         """If a step of the recovery had to wait, an outage at the end of the load has lasted until now."""

@@ -194,7 +194,7 @@ KINDS = {
         shows_no_bug=True,
     ),
     "participation": CheckKind(
-        title="Participation of each node", rule="Each node must answer a client, or talk to its peers."
+        title="Participation of each node", rule="Each node must answer a client, or receive the updates."
     ),
     "adapter": CheckKind(
         title="Programming errors in the adapter",

@@ -7,7 +7,7 @@ failpoint can inject a fault (`nemesis.sites`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -15,7 +15,9 @@ from splitbrain.harness.definition.config.system_profiles import SystemProfile
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.store.cluster_facts import Facts
 from splitbrain.harness.store.ending import STOP_CHECK, Ending, Reason
+from splitbrain.nemesis import excuses
 from splitbrain.nemesis.discards import Discard
+from splitbrain.nemesis.excuses import NEVER_NS, Excuse, Grant
 from splitbrain.nemesis.live.proof import NOTHING, Evidence
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of, reactive_id
@@ -28,6 +30,7 @@ if TYPE_CHECKING:  # a scenario loads none of these
     from splitbrain.harness.store.node_events import NodeEvent
     from splitbrain.harness.store.replicas import Replicas
     from splitbrain.nemesis.plan.impacts import Impact
+    from splitbrain.nemesis.target import CustomTraits
 
 REMOVES_REMEDY = "declare `removes=True` or `removes=False` on that fault"
 BARE_MAJORITY = "bare-majority"  # the kind of the partitions that probe the recovery
@@ -92,13 +95,24 @@ def triggered_ids(faults: Sequence[FaultRecord]) -> set[str]:
     return {reactive_id(fault.event.id) for fault in faults if fault.started_ns is not None}
 
 
+@dataclass(slots=True)
+class AdapterFault:
+    """A fault of the adapter on one node: from its call until its undo succeeded or, without one, the call ended."""
+
+    node: str
+    traits: CustomTraits
+    is_destructive: bool
+    from_ns: int
+    until_ns: int = NEVER_NS
+
+
 class LogMatch(NamedTuple):
     """A line of a node's output that matches one of the system's log patterns.
 
     Attributes:
         message: the line from the start of the match; if it ends with a colon, also the next line.
         lines: the line and those after it, from the same incarnation.
-        is_excused: the node's disk was failing or damaged, so it was right to stop.
+        excuse: the name of the excuse, if the node was right to stop: its disk was failing or damaged.
         offset: of the line in the file.
         preceding: the lines before it, from the same incarnation.
         source: its file and function (`harness.store.backtraces.source_of_panic`).
@@ -109,11 +123,15 @@ class LogMatch(NamedTuple):
     line_number: int
     message: str
     lines: tuple[str, ...]
-    is_excused: bool
+    excuse: str | None
     offset: int = 0
     preceding: tuple[str, ...] = ()
     source: str = ""
     why_partial: str = ""
+
+    @property
+    def is_excused(self) -> bool:
+        return self.excuse is not None
 
 
 class FollowerWait(NamedTuple):
@@ -201,7 +219,15 @@ class Recovery:
     @property
     def unready_members(self) -> dict[str, str]:
         """`unready`, without the nodes that may refuse to start because they were damaged or removed."""
-        return {node: why for node, why in self.unready.items() if node not in (*self.damaged, *self.removed)}
+        return {node: why for node, why in self.unready.items() if self.excuse_for(node) is None}
+
+    def excuse_for(self, node: str) -> Excuse | None:
+        """Return why a node need not serve or keep up; None if it must."""
+        if node in self.damaged:
+            return excuses.DAMAGED_DATA
+        if node in self.removed:
+            return excuses.REMOVAL
+        return None
 
     def has_intact_majority(self, nodes: Sequence[str]) -> bool:
         """Whether most nodes have kept their synced data. If not, the others may be right to wait too."""
@@ -228,19 +254,13 @@ class SilentNode(NamedTuple):
     """A node that never answered a client.
 
     Attributes:
-        has_peer_traffic: since the cluster was ready; None if it cannot see that.
+        gets_updates: whether it was seen to receive the updates; None if that could not be seen, or was not asked.
         is_replica: it should hold data; it is no witness, and no service of another kind.
-        has_client_role: clients are meant to connect to it.
     """
 
     error: str
-    has_peer_traffic: bool | None
+    gets_updates: bool | None
     is_replica: bool = True
-    has_client_role: bool = True
-
-    @property
-    def is_dead_replica(self) -> bool:
-        return self.is_replica and self.has_peer_traffic is False
 
 
 @dataclass(slots=True)
@@ -287,6 +307,8 @@ class RunRecord:
         final_index: the length of the history when the final reads began; None without them, or `marks_final_reads`.
         lost_ns: since when the connection to some host was lost; None if none was.
         follower_wait: 0 s unless the verdict has depended on it.
+        failed_disks: the node and the incarnation of each real process that had a disk error.
+        excuses: those that were used while the run was still going on.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -332,6 +354,9 @@ class RunRecord:
     lost_ns: int | None = None
     final_index: int | None = None
     follower_wait: FollowerWait = field(default_factory=FollowerWait)
+    adapter_faults: Sequence[AdapterFault] = ()
+    failed_disks: Collection[tuple[str, int]] = ()
+    excuses: list[Grant] = field(default_factory=list)
 
     def add_problems(self, *messages: str, code: str) -> None:
         """Record problems that keep the run from being valid."""

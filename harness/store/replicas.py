@@ -28,6 +28,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.definition.drivers.base import Digest, Digests
 from splitbrain.harness.store.replica_progress import Lag
+from splitbrain.nemesis.excuses import Excuse
 
 POSITIONS_MAX = 100
 EARLIER = " (earlier)"  # follows the name of a node, for a report of it that it has contradicted
@@ -64,7 +65,7 @@ class Replicas:
         self.last_error = ""
         self.lags: tuple[Lag, ...] = ()
         self.lag_timeout_s = 0.0
-        self.excused_lags: dict[str, str] = {}
+        self.excused_lags: dict[str, Excuse] = {}
         self.silent: tuple[str, ...] = ()
         self._digests: dict[str, dict[str, Digest]] = {}  # by position, then by node
         self._latest_position: dict[str, str] = {}  # the latest position of each node
@@ -109,12 +110,8 @@ class Replicas:
     def lines(self) -> tuple[str, ...]:
         """The gaps of the comparison."""
         if self.compared:
-            return (
-                *(
-                    f"{node} stayed behind, which is excused: {why}"
-                    for node, why in self.excused_lags.items()
-                ),
-                *(f"{node} reported no position at the end, so it may be behind" for node in self.silent),
+            return tuple(
+                f"{node} reported no position at the end, so it may be behind" for node in self.silent
             )
         if self._digests:
             last = ", ".join(

@@ -153,6 +153,15 @@ class StoredSettings(msgspec.Struct, frozen=True):
         ]
 
 
+class UsedExcuse(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry of `excuses`: a row of `nemesis.excuses`, its nodes, and the times of its first and its last use."""
+
+    name: str
+    nodes: tuple[str, ...] = ()
+    from_s: float | None = None
+    to_s: float | None = None
+
+
 class Results(msgspec.Struct, kw_only=True, dict=True):
     """The content of `results.json`; docs/store.md describes the fields.
 
@@ -201,6 +210,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     settings: StoredSettings | UnsetType = UNSET
     design: dict[str, Any] = {}
     final_index: int | None = None
+    excuses: tuple[UsedExcuse, ...] = ()
 
     @property
     def verdict(self) -> Validity:

@@ -51,6 +51,8 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
         nodes = ", ".join(self.nodes)
         if self.kind == "node":
             what = f"{nodes} was up and connected, but unlike its peers served no client"
+        elif len(self.nodes) == 1:
+            what = f"{nodes} was up, but served no {self.kind}"
         else:
             what = f"{nodes} were up and connected, but served no {self.kind}"
         times = f"for {self.seconds:.1f} s, from {self.from_s:.1f} s to {self.to_s:.1f} s"

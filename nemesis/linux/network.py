@@ -35,13 +35,13 @@ import contextlib
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain.nemesis.linux import chains, interfaces, nfqueue, peer_traffic, prober, tc
+from splitbrain.nemesis.linux import chains, interfaces, nfqueue, prober, tc, traffic_counters
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.children import finish, start
 from splitbrain.nemesis.linux.interfaces import Interfaces
@@ -229,23 +229,24 @@ class Network:
             else:
                 await self._write_all(self._rules)
 
-    async def has_peer_traffic(self, node: str, within_s: float) -> bool | None:
-        """See `peer_traffic`. Return None too if the node's machine is down, or a table cannot be read."""
-        tables = await asyncio.shield(self._read_tables(peer_traffic.SCRIPT))  # later commands use its shells
-        return peer_traffic.has_peer_traffic(node, tables, self._paths, within_s) if node in tables else None
-
     async def packets_sent(self, node: str) -> int:
         """Return how many packets have left a node; 0 if its machine is down, or the counters cannot be read."""
-        tables = await asyncio.shield(self._read_tables(peer_traffic.PACKETS_SCRIPT, [node]))
-        return peer_traffic.packets_sent(tables.get(node, ""))
+        return traffic_counters.packets_sent(await self._counters(node))
 
-    async def _read_tables(self, script: str, only: Collection[str] | None = None) -> dict[str, str]:
-        async with self._lock:
-            nodes = [node for node in self._present_nodes() if only is None or node in only]
-            try:
-                return {node: await self._reach.run(node, ["sh"], script) for node in nodes}
-            except NetworkError:
-                return {}
+    async def bytes_received(self, node: str) -> int | None:
+        """Return how many bytes have reached a node; None if its machine is down, or the counters cannot be read."""
+        table = await self._counters(node)
+        return traffic_counters.bytes_received(table) if table else None
+
+    async def _counters(self, node: str) -> str:
+        async def read() -> str:
+            async with self._lock:
+                if node in self._present_nodes():
+                    with contextlib.suppress(NetworkError):
+                        return await self._reach.run(node, ["sh"], traffic_counters.SCRIPT)
+                return ""
+
+        return await asyncio.shield(read())  # later commands use its shell
 
     async def probe(self, src: str, dst: str, port: int, count: int, timeout_ms: float) -> list[float | None]:
         """Connect `count` times from one node to a port of another; return each time in ms, or None for a timeout."""

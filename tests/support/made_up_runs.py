@@ -61,12 +61,14 @@ class Case:
 
     Attributes:
         record, settings, fault: fields of its `RunRecord`, its `Config` and its `FaultRecord`.
+        deletes_at_s: when a client deletes the key instead. These must fail.
         completion: takes the second and the kind of an operation, and returns the fields of its completion that differ.
     """
 
     record: dict = field(default_factory=dict)
     settings: dict = field(default_factory=dict)
     fault: dict = field(default_factory=dict)
+    deletes_at_s: tuple = ()
     completion: Callable[[float, str], dict] = lambda _at_s, _f: {}
 
 
@@ -103,7 +105,7 @@ def power_loss(*unseen):
 
 FACTS = {"first_leaders": {"n1": 1}, "quorums": {"writes": 8, "backed_writes": 8}}
 LEADER = NodeEvent(0, "n1", "leader", {"term": 1})
-PANIC = LogMatch("n3", 7, "panic: gap at 12", ("panic: gap at 12", "main.go:3"), is_excused=False)
+PANIC = LogMatch("n3", 7, "panic: gap at 12", ("panic: gap at 12", "main.go:3"), excuse=None)
 LAGGING = {"system": f"{__file__}:LaggingDb"}
 MISTAKE = "NameError: x (from the adapter's `write`, at db.py:7)"
 
@@ -141,7 +143,7 @@ CASES = {
     "adapter": Case({"profile": DATABASE}, completion=outage(1, 2, ["write"], MISTAKE)),
     "members.removal": Case({"recovery": Recovery(5, {}, not_removed=("n2",))}),
     "members.addition": Case({"recovery": Recovery(5, {}, not_added={"n2": "n1: refused"})}),
-    "participation": Case({"silent_nodes": {"n3": SilentNode("403 denied", has_peer_traffic=False)}}),
+    "participation": Case({"silent_nodes": {"n3": SilentNode("403 denied", gets_updates=False)}}),
     "declarations": Case({"stored_facts": FACTS | {"first_leaders": {"n1": None, "n3": None}}}),
     "decoding": Case(completion=outage(6, 7, ["read"], "JSONDecodeError: Expecting value")),
     "stats": Case(completion=outage(0, 8, ["write"])),
@@ -210,6 +212,8 @@ def _history(case, plan, run_dir):
             recorder.record("nemesis", "info", "stop-kill", value=_nemesis_value("restart n2"))
         f = "read" if step % 2 else "write"
         argument = None if f == "read" else int(at_s) + 1
+        if at_s in case.deletes_at_s:
+            f, argument = "delete", None
         client = step % 3
         recorder.record(client, "invoke", f, "k", argument)
         completion = {"type_": "ok", "value": stored if f == "read" else argument, "node": NODES[client]}

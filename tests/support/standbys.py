@@ -8,16 +8,15 @@ import splitbrain
 SERVER = """
 import json, socket, sys, time, _thread
 mode, address, primary, *others = sys.argv[1:]
-data, links, lock = {}, [], _thread.allocate_lock()
+data, lock = {}, _thread.allocate_lock()
 
 def answer(f, key, value=None):
+    if f == "dump":
+        return [data if key == "right" else "wrong password" * 20]
     if f == "copy":
         data[key] = value
     elif f == "retire":
-        others.clear()
-        for link in links:
-            link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1]) + bytes(7))
-            link.close()
+        others.remove(key)
     elif mode.endswith("shards"):  # with "two shards", the last node owns no key
         owners = [primary, *others][: 2 if mode == "two shards" else None]
         if address != owners[sum(key[-1 if mode == "numbered shards" else 0 :].encode()) % len(owners)]:
@@ -29,13 +28,11 @@ def answer(f, key, value=None):
         if address != primary and mode != "independent":
             return "read-only"
         data[key] = value
-        for other in others if mode in ("standby", "readable", "resets", "wrong port", "links") else ():
+        for other in others if mode in ("standby", "readable", "resets", "wrong port") else ():
             try:
                 with socket.create_connection((other, 7000 + (mode == "wrong port")), 0.1) as peer:
                     peer.sendall(json.dumps(["copy", key, value]).encode() + bytes([10]))
                     peer.recv(99)
-                    if mode == "links":
-                        links.append(peer.dup())
                     if mode == "resets":
                         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1]) + bytes(7))
             except OSError:
@@ -58,6 +55,17 @@ while mode == "copies at its start" and address != primary:
             link.recv(99)
             break
     time.sleep(0.05)
+def copy_again_and_again(password, period_s, jitter_s):
+    while True:
+        time.sleep(float(period_s) + float(jitter_s) * random.random())
+        with socket.socket() as link:
+            if not link.connect_ex((primary, 7000)):
+                link.sendall(json.dumps(["dump", password]).encode() + bytes([10]))
+                link.makefile().readline()
+
+if mode.startswith("dumps") and address != primary:
+    import random
+    _thread.start_new_thread(copy_again_and_again, tuple(mode.split()[1:]))
 listener = socket.create_server(("", 7000))
 while True:
     _thread.start_new_thread(serve, (listener.accept()[0].makefile("rw"),))
@@ -133,14 +141,52 @@ class WrongPortBehindDriver(AlwaysPrimary):
 
 
 class Retires(AlwaysPrimary):
-    """Its fault ends the replication for good, and leaves no socket behind."""
-
-    mode = "links"
+    """Its fault ends the replication to a node for good."""
 
     @splitbrain.fault(aim="one", removes=True)
     def retire(self, node):
         with self.connect(node, 1) as db:
-            self.ask(db, "retire", "")
+            self.ask(db, "retire", node.address)
+
+
+class Rejected(Standbys):
+    """Each standby asks the primary for its data twice a second, with a wrong password."""
+
+    mode = "dumps wrong 0.5 0"
+
+
+class RejectedAtOnce(Standbys):
+    mode = "dumps wrong 0.005 0.01"
+
+
+class RejectedAtRandom(Standbys):
+    mode = "dumps wrong 0 3"
+
+
+class RejectedBehindDriver(AlwaysPrimary):
+    mode = Rejected.mode
+
+
+class Copiers(Standbys):
+    """Each standby copies all data twice a second."""
+
+    mode = "dumps right 0.5 0"
+
+
+class SlowCopiers(Standbys):
+    mode = "dumps right 8 0"
+
+
+class DeclaredSlowCopiers(SlowCopiers):
+    settle_s = 9
+
+
+class Witnessed(Detached):
+    holds_no_data = ("n2", "n3")
+
+
+class HalfWitnessed(Detached):
+    holds_no_data = ("n3",)
 
 
 class IdleConnections(Standbys):
@@ -219,6 +265,8 @@ class EventualAtPrimary(AlwaysPrimary):
 
 
 class AllLead(AlwaysPrimary):
+    failover_s = None
+
     def leads(self, node):
         Standbys.connect(self, node, 1).close()
         return True

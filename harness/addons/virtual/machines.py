@@ -248,12 +248,8 @@ class VirtualMachines(Machines):
 
     # -- network
 
-    async def has_peer_traffic(self, node: str, within_s: float) -> bool:
-        since_us = self.loop.now_us - 1e6 * within_s
-        return any(
-            node in link and CLIENTS not in link and at_us >= since_us
-            for link, at_us in self.traffic.delivered_us.items()
-        )
+    async def bytes_received(self, node: str) -> int:
+        return self.traffic.received_bytes[node]
 
     async def packets_sent(self, node: str) -> int:
         return self.traffic.deliveries[node, CLIENTS]

@@ -37,11 +37,13 @@ from splitbrain.harness.definition.config.credentials import masking
 from splitbrain.harness.definition.drivers.base import CommittedRequests
 from splitbrain.harness.definition.drivers.transport import Transport
 from splitbrain.harness.errors import ConnectionLost, CutShort, Interrupted, RefusedCall, SetupError
-from splitbrain.harness.store.facts import REMOVES_REMEDY, LogMatch, Recovery
+from splitbrain.harness.store.facts import AdapterFault, LogMatch, Recovery
 from splitbrain.harness.store.files import portable_name
 from splitbrain.harness.store.node_events import NodeEvent, merge
 from splitbrain.harness.store.refused_calls import explanation
 from splitbrain.harness.store.replicas import Replicas
+from splitbrain.nemesis import excuses
+from splitbrain.nemesis.excuses import Excuse
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused, unexcused
 from splitbrain.nemesis.plan.faults import Degrading, Partition
@@ -64,6 +66,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._recovery: Recovery | None = None  # the latest result of `recover`, which its caller completes
         self._removed: dict[str, str] = {}  # see `Recovery`
         self._maybe_removed: dict[str, str] = {}
+        self._adapter_faults: list[AdapterFault] = []
+        self._latest_faults: dict[tuple[str, str], AdapterFault] = {}  # by name and node
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -194,7 +198,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             must_leave = not self.machines.service.faults[name].is_destructive
 
         try:
-            result = await super().call_custom(name, step, node, arguments)
+            result = await self._call_and_time(name, step, node, arguments)
             if watches_voters and must_leave and not await self.roster.has_left(node):
                 raise RefusedError(f"nothing, but `voters` does not show that {node} has left")
             if must_return:
@@ -213,6 +217,25 @@ class RealCluster(RealTarget, OptionalFeatures):
                     self._maybe_removed[node] = name
                     if replicas is not None:  # whether it still replicates will show if it was removed
                         self._tasks.append(asyncio.create_task(replicas.observe_after_fault(node)))
+
+    async def _call_and_time(
+        self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]
+    ) -> bool:
+        """Run one step of a user-defined fault, and record for how long that fault is active."""
+        method, fault = self.machines.service.faults[name], self._latest_faults.get((name, node))
+        # An injection is repeated until it is confirmed, if a node is to be wiped.
+        if fault is None or (step == "inject" and fault.until_ns != excuses.NEVER_NS):
+            fault = AdapterFault(node, method.traits, method.is_destructive, self.now_ns())
+            self._latest_faults[name, node] = fault
+            self._adapter_faults.append(fault)
+        try:
+            result = await super().call_custom(name, step, node, arguments)
+        finally:
+            if step == "inject" and not method.traits.has_undo:
+                fault.until_ns = self.now_ns()
+        if step == "undo":
+            fault.until_ns = self.now_ns()
+        return result
 
     async def recover(self) -> Recovery:
         await self.supervisor.restart_after_skew()
@@ -253,8 +276,11 @@ class RealCluster(RealTarget, OptionalFeatures):
             return False
         return self.monitor.replicas is None or await self.monitor.replicas.keep_up(voters, leader)
 
-    async def has_peer_traffic(self, node: str) -> bool | None:
-        return await self.machines.has_peer_traffic(node, self.now_ns() / 1e9)
+    async def bytes_received(self, node: str) -> int | None:
+        return await self.machines.bytes_received(node)
+
+    async def level_with(self, nodes: Collection[str]) -> set[str]:
+        return set() if self.monitor.replicas is None else await self.monitor.replicas.level_with(nodes)
 
     async def packets_sent(self, node: str) -> int:
         return await self.machines.packets_sent(node)
@@ -265,14 +291,14 @@ class RealCluster(RealTarget, OptionalFeatures):
     async def is_copy_of(self, node: str, others: Collection[str]) -> bool:
         return await self.monitor.readiness.is_copy_of(node, others)
 
-    async def restart_after_disk_errors(self) -> bool:
+    async def restart_after_disk_errors(self) -> Sequence[str]:
         for disk in self.supervisor.disks.values():
             await disk.note_exposure()
         names = [name for name, node in self.machines.nodes.items() if "disk-error" in node.faults_at()]
         for name in names:
             await self.kill(name)
             await self.start(name)
-        return bool(names)
+        return names
 
     async def watch_restarted_nodes(self) -> None:
         await self.supervisor.watch_restarted_nodes()
@@ -302,7 +328,7 @@ class RealCluster(RealTarget, OptionalFeatures):
     async def poll_violation(self) -> str:
         for match in self._patterns.search_new():
             await self.supervisor.disks[match.node].note_exposure()
-            if not self._patterns.is_excused(match.node, match.offset):
+            if self._patterns.excuse_at(match.node, match.offset) is None:
                 return f"{match.node} logged a panic or a failed assertion: {match.message}"
         replicas = self._replicas()
         return "the replicas hold different data" if replicas and replicas.difference else ""
@@ -349,6 +375,13 @@ class RealCluster(RealTarget, OptionalFeatures):
             interference=self.supervisor.interference,
             lost_hosts=[loss.message for loss in self.machines.lost_hosts().values()],
             lost_ns=self._lost_ns(),
+            adapter_faults=self._adapter_faults,
+            failed_disks=[
+                (name, number)
+                for name, node in self.machines.nodes.items()
+                for number, incarnation in enumerate(node.incarnations, start=1)
+                if "disk-error" in incarnation.faults
+            ],
         )
 
     def exits(self) -> list[NodeExit]:
@@ -392,8 +425,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         if replicas and replicas.lags and self.roster.may_have_changed and (view := await self.members()):
             replicas.lags = tuple(lag for lag in replicas.lags if self.roster.must_serve(lag.node, view))
 
-    async def _excuses_for_lag(self) -> dict[str, str]:
-        """Return the nodes whose positions are compared, each with its excuse for staying behind, or else ""."""
+    async def _excuses_for_lag(self) -> dict[str, Excuse | None]:
+        """Return the nodes whose positions are compared, each with its excuse for staying behind, if it has one."""
         recovery = self._recovery
         if self.monitor.replicas is None or recovery is None or not recovery.has_intact_majority(self.nodes):
             return {}
@@ -460,11 +493,11 @@ class RealCluster(RealTarget, OptionalFeatures):
         return self.machines.finished_nodes()
 
 
-def _excuse_for_lag(node: RealNode, recovery: Recovery) -> str:
-    if node.name in recovery.damaged:
-        return "a fault has destroyed its synced data"
+def _excuse_for_lag(node: RealNode, recovery: Recovery) -> Excuse | None:
+    if excuse := recovery.excuse_for(node.name):
+        return excuse
     if "disk-error" in node.faults_at():
-        return "it has had a disk error since its start"
-    if fault := recovery.maybe_removed.get(node.name):
-        return f"the fault {fault} may have removed it; {REMOVES_REMEDY}"
-    return ""
+        return excuses.DISK_ERROR
+    if node.name in recovery.maybe_removed:
+        return excuses.REMOVAL
+    return None

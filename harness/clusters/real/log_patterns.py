@@ -99,7 +99,9 @@ class LogPatterns:
             line = raw_line.decode(errors="replace").rstrip("\r\n")
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
             offset = base + file.tell() - len(raw_line)
-            if match and len(counts[is_excused := self.is_excused(node, offset)]) < MATCHES_MAX:
+            excuse = self.excuse_at(node, offset) if match else None
+            is_excused = excuse is not None
+            if match and len(counts[is_excused]) < MATCHES_MAX:
                 masked = mask(line)
                 # Masking secrets can change the line's length, so find where the match begins in the masked line.
                 start = len(os.path.commonprefix([masked, mask(line[: match.start()])]))  # noqa: RUF071 - no paths
@@ -116,7 +118,7 @@ class LogPatterns:
                 counts[is_excused][kind := _NUMBER.sub("", message) + source] += 1
                 if counts[is_excused][kind] <= MATCHES_MAX:
                     lines, preceding = (shown, *after[:LINES_AFTER]), tuple(before[-LINES_BEFORE:])
-                    yield LogMatch(node, line_number, message, lines, is_excused, offset, preceding, source)
+                    yield LogMatch(node, line_number, message, lines, excuse, offset, preceding, source)
             if len(counts[False]) == MATCHES_MAX:  # enough unexcused matches
                 return
 
@@ -137,9 +139,9 @@ class LogPatterns:
                 yield line_number, raw_line
                 line_number += raw_line.endswith(b"\n")  # the pieces of an overlong line share one number
 
-    def is_excused(self, node: str, offset: int) -> bool:
-        """Return whether a fault excuses a panic at this offset of a node's log."""
-        return excuse_of("panic", self._nodes[node].faults_at(offset)) is not None
+    def excuse_at(self, node: str, offset: int) -> str | None:
+        """Return the excuse for a panic at this offset of a node's log, if it has one."""
+        return excuse_of("panic", self._nodes[node].faults_at(offset))
 
 
 def _context(node: RealNode, start: int, end: int) -> tuple[list[str], list[str]]:

@@ -220,9 +220,9 @@ class Machines(ABC):
         """See `ProbeTarget.probe_met`."""
         return {} if self.network is None else dict(self.network.met)
 
-    async def has_peer_traffic(self, node: str, within_s: float) -> bool | None:
-        """Return whether a node has talked to another one within this time; None if that cannot be seen."""
-        return None if self.network is None else await self.network.has_peer_traffic(node, within_s)
+    async def bytes_received(self, node: str) -> int | None:
+        """Return a count of the bytes that have reached a node; None if that cannot be seen."""
+        return None if self.network is None else await self.network.bytes_received(node)
 
     async def packets_sent(self, node: str) -> int:
         """Return a count that rises whenever a node sends something to a client; 0 if that cannot be seen."""

@@ -42,6 +42,7 @@ from splitbrain.harness.definition.drivers.base import (
 )
 from splitbrain.harness.definition.plan.model import turn_s
 from splitbrain.harness.errors import SetupError
+from splitbrain.nemesis.excuses import Excuse
 from splitbrain.nemesis.node_exits import unexcused
 
 RECENT_S = 0.01  # `primaries` reuses statuses that are younger than this
@@ -425,10 +426,12 @@ class Monitor:
             return await self._access.call(name, call) if self._nodes[name].can_respond else None
         return None
 
-    async def compare_replicas(self, excuses: Mapping[str, str], write: Write | None = None) -> None:
+    async def compare_replicas(
+        self, excuses: Mapping[str, Excuse | None], write: Write | None = None
+    ) -> None:
         """Compare the nodes' data a last time, after the load, and wait for those that are behind.
 
-        `excuses` has the nodes to compare, each with the reason why it may stay behind, or else "".
+        `excuses` has the nodes to compare, each with its excuse for staying behind, if it has one.
         """
         if self.replicas is None:
             return

@@ -18,6 +18,7 @@ from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.definition.drivers.base import Digests
 from splitbrain.harness.store.replica_progress import LATER_POSITIONS_MIN, Lag, ReplicaProgress
 from splitbrain.harness.store.replicas import Replicas
+from splitbrain.nemesis.excuses import Excuse
 
 INTERVAL_S = 2.0  # between rounds, if digests are cheap
 # A new leader may overwrite a divergence, so a system that fails over within this time is polled once per failover.
@@ -123,13 +124,19 @@ class ReplicaWatch:
         after = await self._poll_all()
         return all(node in before and node in after and before[node] != after[node] for node in behind)
 
+    async def level_with(self, nodes: Collection[str]) -> set[str]:
+        """Return the nodes that are now at the same position as one of these. A difference is recorded as usual."""
+        positions = await self._poll_all()
+        reached = {positions[node] for node in nodes if node in positions}
+        return {node for node, position in positions.items() if position in reached}
+
     async def wait_for_laggards(
         self,
         groups: Collection[Sequence[str]],
         leaders: Sequence[str],
         timeout_s: float,
         write: Write | None = None,
-        excuses: Mapping[str, str] | None = None,
+        excuses: Mapping[str, Excuse | None] | None = None,
     ) -> None:
         """Wait until each node that is behind has moved, however little; record the others in `replicas.lags`.
 

@@ -14,13 +14,11 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 
 from splitbrain.harness.clusters.deployment import ServiceSpec
+from splitbrain.nemesis.excuses import AFTER_FAULT_S, AFTER_START_S
 
 #: The delay doubles with each exit, as in Docker, until the node has run for `RESET_S`.
 DELAY_S_MIN, DELAY_S_MAX, RESET_S = 0.1, 5.0, 10.0
 STABLE_S = 3.0  # until then, a restarted node may be in a crash loop
-#: For how long after the end of a fault, or after the deployment's start, an exit still counts as explained. A node may
-#: notice a fault only when a timeout expires, and a dependency needs time to recover.
-AFTER_FAULT_S, AFTER_START_S = 35.0, 5.0
 #: A probation lasts this many times the longest uptime before an excused exit, plus `STABLE_S`: uptimes vary.
 PROBATION_FACTOR = 1.25
 

@@ -272,7 +272,7 @@ class System:
         client_roles: the roles that serve clients. In an application, by default those that listen on `port`.
         supervised_roles: the roles that are restarted whenever they exit. A Compose file has its own restart policies.
         holds_no_data: the roles or nodes that hold no copy of the data, such as a witness. Any other server must
-            answer clients, or exchange data with its peers.
+            answer clients, or receive the updates.
         settle_s: how long an acknowledged operation may take to have its effect. An adapter may also define
             `is_settled(connection)`, which returns whether no work is pending.
         system_profile: how the system is tested: `database`, `fixed-primary` or `application`. By default it follows

@@ -24,9 +24,9 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.error_counts import ErrorCounts
 from splitbrain.harness.definition.drivers import adapter_errors
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.effect import NEVER_NS
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.member_requests import RESPONSE
+from splitbrain.nemesis.excuses import NEVER_NS
 from splitbrain.nemesis.plan.faults import Custom
 
 if TYPE_CHECKING:

@@ -31,9 +31,10 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.run.checks import overload
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.effect import NEVER_NS, Span, spans_in, spans_of
-from splitbrain.harness.run.checks.healthy_majority import overtime_ns
+from splitbrain.harness.run.checks.effect import Span, spans_in, spans_of
+from splitbrain.harness.run.checks.fault_times import overtime_ns
 from splitbrain.harness.store.facts import FaultRecord, RunRecord
+from splitbrain.nemesis.excuses import NEVER_NS
 from splitbrain.nemesis.plan.faults import Disk
 
 if TYPE_CHECKING:

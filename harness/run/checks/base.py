@@ -11,6 +11,7 @@ import msgspec
 from splitbrain.checkers.validity import Judged, Valid, Validity
 from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
 from splitbrain.harness.store.failure import Failure
+from splitbrain.nemesis.excuses import Grant
 
 
 class Finding(Protocol):
@@ -38,6 +39,7 @@ class Check(Judged):
         other_failures: for a check of the history, a failure for each name in ``details["other_anomalies"]``.
         brief: for a check of the history, its lines on the screen: `Verdict.brief` of a pass, or `Verdict.summary`.
         unexamined: for a check that shows a bug, the unknown check that remains if the bug is accepted.
+        excuses: those that it has used.
     """
 
     name: str
@@ -52,6 +54,7 @@ class Check(Judged):
     other_failures: tuple[Failure, ...] = ()
     unexamined: Check | None = None
     brief: tuple[str, ...] = ()
+    excuses: tuple[Grant, ...] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))

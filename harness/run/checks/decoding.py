@@ -4,8 +4,8 @@ The operation counts as failed or indeterminate, so the history is valid whateve
 that closes connections explains such an error, since a client may parse what is left of a response:
 
     a client's read raises JSONDecodeError, and since its previous operation on that node      result
-    a node was killed or has exited, or connections were reset                                 no check
-    another node is down, which the client's node may need                                     no check
+    a node was killed or has exited, or connections were reset                                 excused
+    another node is down, which the client's node may need                                     excused
     nothing of that kind has happened                                                          unknown
 
 The client may have kept its connection meanwhile, so the fault need not overlap the operation.
@@ -24,7 +24,9 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.config.declarations import declared_mapping
 from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.fault_times import downtimes
 from splitbrain.harness.store.facts import RunRecord
+from splitbrain.nemesis.excuses import CUT_CONNECTION, EXIT_LAG_S, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -34,8 +36,7 @@ REMEDY = (
     "if the stored value may be damaged, decode it with `splitbrain.adapters.decode_value`, so that it is checked; if "
     "that was an error message, raise an exception of your own for it"
 )
-#: An exit is noticed by a poll, and so may have been this much earlier.
-EXIT_LAG_NS = 2 * 10**9
+EXIT_LAG_NS = EXIT_LAG_S * 10**9
 
 
 class Cut(NamedTuple):
@@ -66,11 +67,18 @@ def cuts_of(record: RunRecord, restart_ns: float) -> Iterator[Cut]:
         requested_ns = 10**6 * fault.requested_ms[0] if fault.requested_ms else fault.started_ns
         from_ns = min(requested_ns, fault.started_ns)
         resets = any(rule.reset for rule in impact.rules.links.values())
-        if resets or impact.dies_at_end or impact.crash_points or impact.custom or impact.removed:
+        if resets or impact.removed:
             yield Cut(from_ns, fault.stopped_ns or math.inf)
         elif impact.killed:
             yield Cut(from_ns, fault.started_ns)
             yield Cut(from_ns, (fault.stopped_ns or math.inf) + restart_ns, tuple(impact.killed))
+        elif (
+            impact.dies_at_end or impact.crash_points or impact.custom
+        ):  # these may end a process at any time
+            for node, ended_ns, restarted_ns in downtimes(record):
+                if from_ns <= ended_ns <= (fault.stopped_ns or math.inf):
+                    yield Cut(max(from_ns, ended_ns - EXIT_LAG_NS), ended_ns)
+                    yield Cut(ended_ns, restarted_ns + restart_ns, (node,))
 
 
 def check_decoding(ops: Sequence[Op], cuts: Sequence[Cut], fields: Sequence[str]) -> Iterator[Check]:
@@ -78,6 +86,7 @@ def check_decoding(ops: Sequence[Op], cuts: Sequence[Cut], fields: Sequence[str]
     connected_ns: dict[tuple[int | str, str | None], int] = {}  # by process and node, its latest completion
     started_ns: dict[int | str, int] = {}  # by process, its first event
     unexplained = []
+    used = []
     for op in ops:
         first_ns = started_ns.setdefault(op.process, op.time_ns)
         if op.type == "invoke" or not isinstance(op.process, int):
@@ -88,9 +97,13 @@ def check_decoding(ops: Sequence[Op], cuts: Sequence[Cut], fields: Sequence[str]
             continue
         wording = wording_of(op.error, op.key if isinstance(op.key, str) else None)
         if is_decoding_error(wording, is_definite=op.type == "fail"):
-            if not any(cut.explains(op, since_ns) for cut in cuts):
+            if any(cut.explains(op, since_ns) for cut in cuts):
+                used.append(Grant(CUT_CONNECTION, (op.node,) if op.node else (), op.time_ns, op.time_ns))
+            else:
                 unexplained.append(op)
     if not unexplained or REASONS in declared_mapping(fields).ignored:
+        if used:
+            yield Check(CHECK, "valid", excuses=tuple(used))
         return
     first = unexplained[0]
     finding = (

@@ -8,6 +8,7 @@ For example, n1 and n2 both claim to lead before any load or fault. Shards would
     serves_with_majority = True    requires service of any majority
 
 If the claims name terms, `has_unique_terms` must be set too: shards count their own terms, whatever majority they need.
+With `failover_s = 0` it must be False in any case, since a fixed primary has no second leader beside it.
 
 No other module of `harness.run.checks` or `harness.run` reads such signs. So a second bug cannot excuse the first in
 one check, and be overruled in another.
@@ -21,6 +22,7 @@ from typing import NamedTuple
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.base import Driver, Service
 from splitbrain.harness.definition.drivers.capabilities import QUORUMS, capability
+from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.model import has_leader, has_several_roles
 from splitbrain.harness.store.facts import RunRecord
@@ -123,17 +125,37 @@ def _why_no_majority(system: Driver, config: Config) -> str:
     return f"a majority of {config.nodes} nodes is not known to be enough"
 
 
-def undeclared_shards(service: Service, claims: Mapping[str, int | None], *, is_leaderless: bool) -> str:
+def has_fixed_primary(adapter: System | None, config: Config) -> bool:
+    """Return whether `failover_s = 0` is declared, and the user has not said that the system has no leader."""
+    failover_s = config.failover_s
+    if failover_s is None and adapter is not None:
+        failover_s = adapter.failover_s
+    return failover_s == 0 and not config.leaderless
+
+
+def undeclared_shards(
+    service: Service, claims: Mapping[str, int | None], *, is_leaderless: bool, is_fixed: bool = False
+) -> str:
     """Name the lines that the adapter lacks, if these nodes claim to lead a healthy cluster at once; else return "".
 
-    Each claim has its term, or None.
+    Each claim has its term, or None. `is_fixed` is the result of `has_fixed_primary`.
     """
     if len(claims) < 2:
         return ""
+    lacks_majority = not (service.declares_majority or is_leaderless)
+    if is_fixed and service.has_unique_terms:
+        shards = "`has_unique_terms = False`"
+        if lacks_majority:
+            shards += " and `serves_with_majority = False`"
+        return (
+            f"{', '.join(claims)} claimed to lead at once, although `failover_s = 0` declares one fixed primary; fix "
+            f"the replication, or `leads`. If the system has shards, add {shards} to the adapter. If it has no "
+            "leader, remove `leads` or give --leaderless"
+        )
     lines = []
     if not service.declares_terms and sum(term is not None for term in claims.values()) > 1:
         lines.append("`has_unique_terms = False` if each shard counts its own terms (True if not)")
-    if not (service.declares_majority or is_leaderless):
+    if lacks_majority:
         lines.append("`serves_with_majority = False` (True if any majority must serve)")
     if not lines:
         return ""

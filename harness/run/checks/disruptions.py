@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.run.checks.design import Design
 from splitbrain.harness.run.checks.exercise import Disruption
-from splitbrain.harness.run.checks.healthy_majority import extent_of
+from splitbrain.harness.run.checks.fault_times import extent_of
 from splitbrain.harness.store.facts import FaultRecord, RunRecord
 from splitbrain.harness.store.member_requests import REQUEST, RESPONSE
 from splitbrain.harness.store.node_events import RESTORED, Leadership, leaderships

@@ -23,12 +23,12 @@ from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.findings import FaultWithoutEffect, Reason
 from splitbrain.harness.store.facts import BARE_MAJORITY, FaultRecord, RunRecord
 from splitbrain.harness.store.results import StoredFault
+from splitbrain.nemesis.excuses import NEVER_NS, OPTIONAL_FAULT, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
 
 CHECK = "faults"
-NEVER_NS = 2**63  # the end time of an operation that never completed, or of a fault that was never healed
 INDEXES_MAX = 1_000  # of overlapping operations that are stored for one fault
 
 
@@ -135,7 +135,10 @@ def check_faults(missing: Mapping[str, FaultWithoutEffect], *, is_required: bool
     """Report the kinds of fault that had no effect; the run is unknown if an effect is required."""
     valid: Valid = "unknown" if missing and is_required else "valid"
     reasons = {kind: finding.explanation() for kind, finding in missing.items()}
-    return Check.of(CHECK, valid, [*missing.values()], without_effect=reasons)
+    check = Check.of(CHECK, valid, [*missing.values()], without_effect=reasons)
+    if missing and not is_required:
+        return replace(check, excuses=(Grant(OPTIONAL_FAULT),))
+    return check
 
 
 def without_effect(

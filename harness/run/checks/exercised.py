@@ -25,10 +25,10 @@ from splitbrain.harness.rows import Line, Row
 from splitbrain.harness.run.checks import adapter, exercise
 from splitbrain.harness.run.checks.availability import Availability, availability_of
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.effect import spans_in
 from splitbrain.harness.run.checks.exercise_figures import exercise_of, untested
 from splitbrain.harness.run.checks.hints import hints_for
 from splitbrain.harness.run.checks.progress import progress_of
+from splitbrain.nemesis.excuses import NO_FAILOVER, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -51,7 +51,7 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
         progress = run.once(progress_of)
         disruptions = dict(progress.disruptions.counts)
         figures = msgspec.structs.replace(figures, longest_stall=progress.longest, disruptions=disruptions)
-        outage = progress.longest_outage(run.once(spans_in))
+        outage = progress.longest_outage()
         figures = msgspec.structs.replace(figures, longest_outage=outage, searched_s=figures.load_s)
     valid: Valid = "valid"
     lacks_failover = bool(figures.failover_gap())
@@ -59,7 +59,15 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
         valid = "unknown"
     # `untested` gives a line on each thing that the run left out. `code` below is ignored if the check is valid.
     lines = (*untested(figures, run.config, run.record), *hints)
-    yield Check(CHECK, valid, lines, msgspec.to_builtins(figures), code="no-failover")
+    used = (Grant(NO_FAILOVER),) if _uses_no_failover(run, figures) else ()
+    yield Check(CHECK, valid, lines, msgspec.to_builtins(figures), code="no-failover", excuses=used)
+
+
+def _uses_no_failover(run: FinishedRun, figures: exercise.Exercise) -> bool:
+    """Return whether faults hit the leader, no other node took over, and none had to."""
+    if run.config.nodes == 1 or not figures.leader_hits or figures.leader_changes != 0:
+        return False
+    return figures.failover_s == 0 or run.config.require_failover is False
 
 
 def _caveats(checks: Sequence[Check]) -> Iterator[str]:

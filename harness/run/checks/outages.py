@@ -20,6 +20,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -29,10 +30,12 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.run.checks.availability import LONG_NS
 from splitbrain.harness.run.checks.effect import Span
-from splitbrain.harness.run.checks.healthy_majority import Doubt
+from splitbrain.harness.run.checks.healthy_majority import Doubtful
 from splitbrain.harness.run.checks.stalls import FAILURES_MIN, PAUSE_SHARE, Stalls, kind_of
 from splitbrain.harness.store.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.store.stall import Outage, Stall
+from splitbrain.nemesis import excuses
+from splitbrain.nemesis.excuses import Grant
 
 START_SHARE = 0.1  # of an outage; a fault that begins within it may count as its cause
 #: A limit counts as applied if no more than this share of the outage was beyond it, such as the moment of a fault.
@@ -75,7 +78,7 @@ class Outages:
     def longest(self, stalls: Sequence[Stall]) -> Outage | None:
         """Return the longest outage; None if there was none."""
         outages = [*self._of_nodes(stalls), *self._of_bare_majorities()]
-        if wait := max(self._waits(), key=_length_ns, default=None):
+        if wait := max(self._waits, key=_length_ns, default=None):
             outages.append(self._with_bound(wait))
         noticeable = [outage for outage in outages if outage.seconds >= OUTAGE_S_MIN]
         if not noticeable:
@@ -86,7 +89,39 @@ class Outages:
         )
         return replace(longest, fault_kind=next(kinds, ""))
 
-    def _waits(self) -> Iterator[_Wait]:
+    def used_excuses(self) -> Iterator[Grant]:
+        """Yield what has kept the outages that exceed the least bound from being judged as a whole."""
+        search = self._search
+        for wait in self._waits:
+            if (
+                wait.is_of_key
+                or kind_of(wait.first) is None
+                or _length_ns(wait) / 1e9 <= search.least_bound_s
+            ):
+                continue
+            doubts = [time for time in self._doubtful if _overlap_ns(wait, time.start_ns, time.end_ns)]
+            for start_ns, end_ns, excuse in doubts:
+                yield Grant(excuse, (), max(start_ns, wait.from_ns), min(end_ns, wait.to_ns))
+            doubt_ends_ns = {time.end_ns for time in doubts}
+            for period in search.periods:
+                if period.is_disturbed and wait.from_ns < period.start_ns < wait.to_ns:
+                    if period.start_ns not in doubt_ends_ns:
+                        yield Grant(excuses.FAILOVER, (), period.start_ns, period.start_ns)
+
+    @cached_property
+    def _doubtful(self) -> list[Doubtful]:
+        """The times in which no stall is judged, or none that begins then."""
+        adapter_faults = self._search.granted.adapter_faults
+        return [
+            *self._search.doubtful,
+            *(Doubtful(one.from_ns, one.until_ns, one.excuse) for one in adapter_faults),
+        ]
+
+    @cached_property
+    def _waits(self) -> list[_Wait]:
+        return list(self._find_waits())
+
+    def _find_waits(self) -> Iterator[_Wait]:
         for kind, spans in self._spans_by_kind.items():
             waits = list(self._waits_of_kind(kind, spans))
             yield from waits
@@ -173,9 +208,9 @@ class Outages:
         unjudged_ns = self._unjudged_ns(wait)
         unjudged_s = unjudged_ns.total() / 1e9
         if why := search.expectation.why_no_bound:
-            for doubt in (Doubt.PARTIAL_CUT, Doubt.POOR_LINKS):  # a declared limit would not apply either
-                if unjudged_ns[doubt] / 1e9 > outage.seconds / 2:
-                    why = f"{doubt}, and {why}"
+            for doubt in (excuses.PARTIAL_CUT, excuses.POOR_LINKS):  # a declared limit would not apply either
+                if unjudged_ns[doubt.because] / 1e9 > outage.seconds / 2:
+                    why = f"{doubt.because}, and {why}"
             return replace(outage, no_bound=_no_limit(why))
         periods = [period for period in search.periods if _overlap_ns(wait, period.start_ns, period.end_ns)]
         if periods and unjudged_s <= UNJUDGED_SHARE_MAX * outage.seconds:
@@ -199,8 +234,10 @@ class Outages:
         unjudged_ns = Counter({AFTER_LOAD: _overlap_ns(wait, self._load_end_ns, wait.to_ns)})
         design = self._search.design
         may_declare = not (design.has_one_leader or design.why_no_majority)
-        for start_ns, end_ns, doubt in self._search.doubtful:
-            reason = f"{doubt}; {MAJORITY_REMEDY}" if doubt is Doubt.NEEDS_ALL and may_declare else str(doubt)
+        for start_ns, end_ns, doubt in self._doubtful:
+            reason = doubt.because
+            if doubt is excuses.NEEDS_ALL and may_declare:
+                reason += f"; {MAJORITY_REMEDY}"
             unjudged_ns[reason] += _overlap_ns(wait, start_ns, min(end_ns, self._load_end_ns))
         return unjudged_ns
 

@@ -16,8 +16,9 @@ from collections.abc import Sequence
 
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.adapter_errors import is_timeout
-from splitbrain.harness.run.checks.effect import NEVER_NS, Span
+from splitbrain.harness.run.checks.effect import Span
 from splitbrain.harness.store.facts import RunRecord
+from splitbrain.nemesis.excuses import NEVER_NS
 
 TIMEOUT_SHARE_MIN = 0.2  # timeouts are many if they are this share of the operations outside faults
 

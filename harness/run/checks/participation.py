@@ -1,10 +1,11 @@
-"""The check `participation`: each node must answer a client, or exchange data with its peers.
+"""The check `participation`: each node must answer a client, or receive the updates.
 
 A node is *silent* if it never answered a client. A *replica* is a node that should hold the same data as another
-one, so it needs traffic with its peers. A *shard* has keys of its own, and needs none.
+one, so it must receive the updates. A *shard* has keys of its own, and answers for those.
 
     every node answered                                          no check
-    a silent replica had no traffic with its peers either        unknown: the run did not test that node
+    a silent replica did not receive the updates either          unknown: the run did not test that node
+    that could not be seen                                       valid, with a note that it is untested
     any other silent node                                        valid, with a note
 """
 
@@ -16,31 +17,72 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.exercise import describe_silent
-from splitbrain.harness.store.facts import SilentNode
+from splitbrain.harness.store.facts import REMOVES_REMEDY, RunRecord, SilentNode
+from splitbrain.nemesis import excuses
+from splitbrain.nemesis.excuses import Excuse, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
 
 CHECK = "participation"
 REMEDY = (
-    "if a standby copies only now and then, test for longer; for a node without data, such as a witness, add "
-    "`holds_no_data = {}` to the adapter"
+    "if a standby copies only now and then, set `settle_s` to that period; for a node without data, such as a "
+    "witness, add `holds_no_data = {}` to the adapter"
 )
 
 
 def evaluate(run: FinishedRun) -> tuple[Check, ...]:
-    return check_participation(run.record.silent_nodes)
+    service = run.system.service
+    declares_witness = service is not None and bool(service.holds_no_data)
+    return check_participation(run.record.silent_nodes, run.record, declares_witness=declares_witness)
 
 
-def check_participation(silent: Mapping[str, SilentNode]) -> tuple[Check, ...]:
-    """Return a check if a node never answered. It is unknown if a replica had no traffic with its peers either."""
+def check_participation(
+    silent: Mapping[str, SilentNode], record: RunRecord | None = None, *, declares_witness: bool = False
+) -> tuple[Check, ...]:
+    """Return a check if a node never answered. It is unknown if a replica did not receive the updates either."""
     if not silent:
         return ()
+    record = record or RunRecord()
+    inactive, unseen, used = [], [], []
+    for name, node in silent.items():
+        if not node.is_replica:
+            if declares_witness:
+                used.append(Grant(excuses.WITNESS, (name,)))
+        elif node.gets_updates is None:
+            unseen.append(name)
+        elif not node.gets_updates:
+            if excuse := _excuse_for(name, record):
+                used.append(Grant(excuse, (name,)))
+            else:
+                inactive.append(name)
+
     lines = [describe_silent({name: node.error for name, node in silent.items()})]
-    inactive = [name for name, node in silent.items() if node.is_dead_replica]  # no traffic with its peers
-    if inactive:
+    if unseen:
         lines.append(
-            f"no other node exchanged data with {' or '.join(inactive)} either; fix that error, and the replication"
+            f"it is untested whether the updates reach {' and '.join(unseen)}, since that traffic could not be seen; "
+            "add `digests` to the adapter"
         )
-        lines.append(REMEDY.format(json.dumps(inactive)))
-    return (Check(CHECK, "unknown" if inactive else "valid", tuple(lines), code="inactive-node"),)
+    if not inactive:
+        return (Check(CHECK, "valid", tuple(lines), excuses=tuple(used)),)
+    lines.append(f"no updates reached {' or '.join(inactive)} either; fix that error, and the replication")
+    lines.append(REMEDY.format(json.dumps(inactive)))
+    maybe_removed = record.recovery.maybe_removed if record.recovery else {}
+    for name in inactive:
+        if name in maybe_removed:
+            lines.append(f"the fault {maybe_removed[name]} may have removed {name}; {REMOVES_REMEDY}")
+    return (Check(CHECK, "unknown", tuple(lines), code="inactive-node"),)
+
+
+def _excuse_for(node: str, record: RunRecord) -> Excuse | None:
+    """Return why a replica may stay behind at the end of a run."""
+    recovery = record.recovery
+    if recovery is None:
+        return None
+    if excuse := recovery.excuse_for(node):
+        return excuse
+    if not recovery.has_intact_majority(record.nodes):
+        return excuses.DAMAGED_CLUSTER
+    if (node, len(record.starts_s(node))) in record.failed_disks:
+        return excuses.DISK_ERROR
+    return None

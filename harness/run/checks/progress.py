@@ -11,6 +11,7 @@ The first of these cases that applies gives the result:
     a stall of 12 s with a bound of 10 s, while the machine kept its pace     invalid
     four transfers of leadership were accepted, and none happened             invalid
     that stall on real time, while polls or timeouts were late too            unknown: the machine may have been busy
+    that stall, of which a later fault of the adapter was active for 3 s      unknown: it may have prolonged the stall
     the run had the phase                                                     valid
     otherwise                                                                 the run has no such check
 """
@@ -36,7 +37,7 @@ from splitbrain.harness.run.checks.availability import last_successful_update
 from splitbrain.harness.run.checks.base import Check, Finding, anomaly_details
 from splitbrain.harness.run.checks.design import design_of
 from splitbrain.harness.run.checks.disruptions import Disruptions
-from splitbrain.harness.run.checks.effect import Span
+from splitbrain.harness.run.checks.effect import Span, spans_in, spans_of
 from splitbrain.harness.run.checks.exercise import Disruption, Exercise
 from splitbrain.harness.run.checks.findings import IgnoredTransfers, NoProgress
 from splitbrain.harness.run.checks.outages import OUTAGE_S_MIN, Outages
@@ -45,6 +46,7 @@ from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.failure import LIVENESS, STALL, Failure
 from splitbrain.harness.store.node_events import leaderships
 from splitbrain.harness.store.stall import Outage, Stall
+from splitbrain.nemesis.excuses import Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -54,6 +56,7 @@ CHECK = LIVENESS
 POLL_GAP_S_MAX = 3.5  # each node answered polls of its status this often
 LATE_S_MAX = 0.5  # and no request ended this long after its timeout
 REMEDY = "if the system may need that long, raise --liveness-bound, or set stall_bound_s in its adapter"
+LATER_FAULTS = "later faults of the adapter may have prolonged it; give the system more time between faults"
 NEAR_MISS_SHARE = 0.5  # of its bound; a longer stall is named beside the longest outage
 #: The words for each kind of disruption, and what it counts.
 _DISRUPTIONS = {
@@ -65,17 +68,24 @@ _DISRUPTIONS = {
 
 
 def evaluate(run: FinishedRun) -> tuple[Check, ...]:
-    return run.once(progress_of).check()
+    progress = run.once(progress_of)
+    checks = progress.check()
+    if any(check.valid != "valid" for check in checks) or not (used := progress.used_excuses()):
+        return checks
+    return (replace(checks[0] if checks else Check(LIVENESS, "valid"), excuses=used),)
 
 
 def progress_of(run: FinishedRun) -> Progress:
-    return Progress(run.ops, run.system, run.config, run.record)
+    return Progress(run.ops, run.system, run.config, run.record, run.once(spans_in))
 
 
 class Progress:
     """The stalls and disruptions of a run. Each is computed when it is first needed."""
 
-    def __init__(self, ops: Sequence[Op], system: Driver, config: Config, record: RunRecord) -> None:
+    def __init__(
+        self, ops: Sequence[Op], system: Driver, config: Config, record: RunRecord, spans: Sequence[Span] = ()
+    ) -> None:
+        self._spans = spans  # those of `ops`, if the caller has them
         self._system = system
         self._ops = ops
         self._config = config
@@ -91,9 +101,21 @@ class Progress:
     def _stalls(self) -> list[Stall]:
         return self._search.all()
 
-    def longest_outage(self, spans: Sequence[Span]) -> Outage | None:
+    @cached_property
+    def _outages(self) -> Outages:
+        spans = self._spans or spans_of(self._ops)
+        return Outages(self._ops, spans, self._config, self._record, self._search)
+
+    def longest_outage(self) -> Outage | None:
         """Return the longest outage, judged or not, if there was any."""
-        return Outages(self._ops, spans, self._config, self._record, self._search).longest(self._stalls)
+        return self._outages.longest(self._stalls)
+
+    def used_excuses(self) -> tuple[Grant, ...]:
+        """Return the excuses without which some outage would have been too long."""
+        if self._record.problems:  # such a run has no bound, and does not pass
+            return ()
+        for_length = (grant for stall in self._stalls for grant in self._search.excuses_for_length(stall))
+        return (*self._outages.used_excuses(), *for_length, *self._search.excuses_of_nodes())
 
     @property
     def longest(self) -> Stall | None:
@@ -121,7 +143,8 @@ class Progress:
             deadline_s = self._config.time_limit_s + phase.plan.bound_ms / 1000
             return (replace(check, details={**check.details, "deadline_s": deadline_s}),)
 
-        violations = list(self._violations())
+        too_long = list(self._violations())
+        violations = [stall for stall in too_long if not self._may_be_due_to_later_faults(stall)]
         certain = [stall for stall in violations if self._has_kept_pace(stall)]
         findings: list[Finding] = [*certain]
         if self.disruptions.ignored_transfers:
@@ -140,9 +163,19 @@ class Progress:
             advice = availability.advice_for("virtual", "replay it with --cluster virtual")
             doubt = f"polls or clients were late too, so the machine may be at fault; {advice}"
             return (Check(LIVENESS, "unknown", (*violations[0].lines(), doubt), code="unconfirmed-stall"),)
+        if too_long:
+            return (
+                Check(LIVENESS, "unknown", (*too_long[0].lines(), LATER_FAULTS), code="unconfirmed-stall"),
+            )
         if phase is not None:
             return (check_liveness(phase),)
         return ()
+
+    def _may_be_due_to_later_faults(self, stall: Stall) -> bool:
+        """Return whether a stall is within its bound, apart from the adapter's faults that it had to wait out."""
+        times_ns = round(1e9 * stall.from_s), round(1e9 * stall.to_s)
+        active_s = self._search.granted.ns_under_lasting_faults(*times_ns) / 1e9
+        return stall.bound_s is not None and stall.seconds - active_s <= stall.bound_s
 
     def _violations(self) -> Iterator[Stall]:
         """Yield the stalls that exceed their bound, except those that are reported in another way."""

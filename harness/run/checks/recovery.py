@@ -1,13 +1,9 @@
 """Whether real nodes recovered after all faults were healed: every node is ready, and reads and writes succeed.
 
-These cases are excused:
+`nemesis.excuses` has the cases in which they need not. Writes are not probed if all are conditional, as with locks.
 
-    - A node need not become ready if a fault destroyed its data, or that of half of the nodes.
-    - After `failpoint-disk-error`, a node may need one restart before it serves. Other disk faults do not allow that.
-    - Failing final reads are only unknown if a fault destroyed data, or no such read succeeded in the whole run.
-    - Writes may fail if a fault destroyed data, or all writes of the workload are conditional, as with locks.
-    - A failure whose error is a programming error in the adapter is only unknown.
-    - A bare majority may serve only at the second attempt. None is tested under a leader whose data was destroyed.
+The result is only unknown if the error is a programming error in the adapter. So are failing final reads, if a fault
+destroyed data, or no such read succeeded in the whole run.
 """
 
 from __future__ import annotations
@@ -26,6 +22,7 @@ from splitbrain.harness.run.checks.stats import stats_of
 from splitbrain.harness.store.facts import REMOVES_REMEDY, Recovery, RunRecord
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.refused_calls import possible_refusals, quoted_in
+from splitbrain.nemesis.excuses import DAMAGED_CLUSTER, SECOND_ATTEMPT, SILENT_FOLLOWER, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -80,7 +77,8 @@ def check_recovery(
             ],
         )
     else:
-        return (Check(CHECK, "valid", tuple(_notes(recovery, never_succeeded()))),)
+        notes = tuple(_notes(recovery, never_succeeded()))
+        return (Check(CHECK, "valid", notes, excuses=tuple(_used_excuses(recovery, record))),)
     if record.crashes or not recovery.is_healed:
         return ()
     if node := next((node for node in recovery.stuck_majority[1:] if node in recovery.maybe_removed), None):
@@ -89,8 +87,8 @@ def check_recovery(
     errors = [*unready.values()] or [recovery.read_error or recovery.write_error or ""]
     if adapter_errors.find(recovery.operator_error):  # the cluster may only be waiting for that step
         errors = [recovery.operator_error]
-    if (excused := _excused(errors, record, lines, [*unready])) is not None:
-        return (excused,)
+    if (unknown := _blamed_on_test(errors, record, lines, [*unready])) is not None:
+        return (unknown,)
     details = {"anomaly": anomaly, "nodes": [*unready] or _suspects(recovery)}
     advice = next(filter(None, (_failed_restart(node, record) for node in unready)), REMEDY)
     return (Check(CHECK, "invalid", (*lines, *recovery.stacks, advice), details),)
@@ -117,7 +115,7 @@ def _unready(recovery: Recovery, nodes: Sequence[str]) -> dict[str, str]:
     return of_server if of_server or recovery.read_error else unready
 
 
-def _excused(
+def _blamed_on_test(
     errors: Sequence[str], record: RunRecord, lines: Sequence[str], nodes: list[str]
 ) -> Check | None:
     """Return the result if the adapter or the harness has caused all these errors."""
@@ -126,6 +124,16 @@ def _excused(
         return Check(CHECK, "unknown", (line,), code=adapter_errors.CODE)
     calls_by_error = [quoted_in(error, possible_refusals(record.facts)) for error in errors]
     return refusal_check(CHECK, calls_by_error[0], lines, nodes=nodes) if all(calls_by_error) else None
+
+
+def _used_excuses(recovery: Recovery, record: RunRecord) -> Iterator[Grant]:
+    for node in recovery.unready:
+        yield Grant(recovery.excuse_for(node) or DAMAGED_CLUSTER, (node,))
+    for nodes in recovery.slow_majorities:
+        yield Grant(SECOND_ATTEMPT, nodes)
+    if record.follower_wait.seconds:  # or else they were within the adapter's own limit
+        for late in recovery.late_majorities:
+            yield Grant(SILENT_FOLLOWER, late.members)
 
 
 def _notes(recovery: Recovery, never_succeeded: Collection[str]) -> Iterator[str]:

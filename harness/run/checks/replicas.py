@@ -20,9 +20,10 @@ from splitbrain.harness.definition.plan.operations import is_read, keys_of
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.findings import ReplicaBehind, ReplicasDiffer
 from splitbrain.harness.run.checks.recovery import REMEDY
-from splitbrain.harness.store.facts import RunRecord
+from splitbrain.harness.store.facts import REMOVES_REMEDY, RunRecord
 from splitbrain.harness.store.failure import WORD, Failure
 from splitbrain.harness.store.replicas import EARLIER
+from splitbrain.nemesis.excuses import REMOVAL, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -54,7 +55,14 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
         return (replace(check, lines=(*check.lines, REMEDY)),)  # the advice to wait longer
     if replicas.is_unknown:
         return (Check(CHECK, "unknown", replicas.lines, details, code="replicas-not-compared"),)
-    return (Check(CHECK, "valid", replicas.lines, details),)
+    used = tuple(Grant(excuse, (node,)) for node, excuse in replicas.excused_lags.items())
+    maybe_removed = record.recovery.maybe_removed if record.recovery else {}
+    doubts = (
+        f"{node} stayed behind, and the fault {maybe_removed[node]} may have removed it; {REMOVES_REMEDY}"
+        for node, excuse in replicas.excused_lags.items()
+        if excuse is REMOVAL and node in maybe_removed
+    )
+    return (Check(CHECK, "valid", (*doubts, *replicas.lines), details, excuses=used),)
 
 
 def locate(check: Check, default: Failure, ops: Sequence[Op], _record: RunRecord) -> Iterator[Failure]:

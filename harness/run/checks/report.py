@@ -24,7 +24,7 @@ from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import JSON_VALID, Valid
 from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.rows import Line, Row
-from splitbrain.harness.run.checks import exercise, judge, reach
+from splitbrain.harness.run.checks import exercise, judge, reach, used_excuses
 from splitbrain.harness.run.checks.base import Check, merged
 from splitbrain.harness.run.checks.design import design_of
 from splitbrain.harness.run.checks.effect import Overlaps, Span, spans_of, stored_fault
@@ -93,6 +93,7 @@ def results(
         failures=failures,
         reach=reach.to_json(exercise.of_checks(checks)) or msgspec.UNSET,
         final_index=record.final_index,
+        excuses=used_excuses.used_excuses(checks, record),
         design={} if system is None else design_of(system, plan.config, record)._asdict(),
     )
 
@@ -231,6 +232,7 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         restarts and f"restarts by a restart policy: {restarts}",
         figures and figures.summary(),
         *(judge.pass_lines(figures) if result.valid is True else ()),
+        *used_excuses.lines(result.excuses),
         *(reach.lines(figures) if result.valid is not False else ()),
         *node_clock_lines(result.facts),
         *exactness(result.facts),

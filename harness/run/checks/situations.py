@@ -19,10 +19,10 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.plan.operations import is_read
 from splitbrain.harness.run.checks.design import Design
-from splitbrain.harness.run.checks.effect import NEVER_NS
 from splitbrain.harness.store.facts import FaultRecord, RunRecord
 from splitbrain.harness.store.member_requests import JOINED, LEFT, REQUEST, RESPONSE
 from splitbrain.harness.store.node_events import RECEIVING, RESTORED, NodeEvent, leaderships
+from splitbrain.nemesis.excuses import NEVER_NS
 from splitbrain.nemesis.plan.faults import ClockSkew, Latency, Loss, Membership, Partition
 from splitbrain.nemesis.target import CLIENTS
 

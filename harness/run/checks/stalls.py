@@ -29,6 +29,7 @@ Rules
     5. Unless the bound is declared, it also allows for the time in which the system gives up on a silent follower, in
        the case that was measured (`harness.run.silent_follower`): the leader stays, and the same requests wait.
        That happens only once: an update that succeeds after half of that time shows that it is over.
+    6. If an adapter's fault may have caused it, it begins only when that fault is over.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import cache, partial
+from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -50,17 +52,14 @@ from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.checks.design import Design, design_of
-from splitbrain.harness.run.checks.effect import NEVER_NS
-from splitbrain.harness.run.checks.healthy_majority import (
-    Doubtful,
-    Period,
-    Promise,
-    extent_of,
-    healthy_periods,
-)
+from splitbrain.harness.run.checks.fault_times import extent_of
+from splitbrain.harness.run.checks.healthy_majority import Doubtful, Period, Promise, healthy_periods
+from splitbrain.harness.run.checks.stall_excuses import StallExcuses
 from splitbrain.harness.store.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.store.node_events import Leadership, leaderships
 from splitbrain.harness.store.stall import Stall
+from splitbrain.nemesis import excuses
+from splitbrain.nemesis.excuses import NEVER_NS, Grant
 from splitbrain.nemesis.plan.timing import REFERENCE_FAILOVER_MS
 
 DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a longer delay is not healthy
@@ -69,6 +68,7 @@ DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a l
 PAUSE_SHARE = 0.4
 TOGETHER_NS = 300_000_000  # two faults that begin within this time are named together
 FAILURES_MIN = 2  # a stall needs so many failed requests at each of its nodes
+ONSET_NS_MAX = 2 * 10**9  # a request that began this long before a fault did not fail because of it
 _START = attrgetter("start_ns")
 
 _Stretch = Sequence[Period]
@@ -184,6 +184,7 @@ class Stalls:
     Attributes:
         periods: the times in which the system had to serve.
         doubtful: the other times.
+        granted: the excuses that outlast their faults.
     """
 
     def __init__(
@@ -211,11 +212,11 @@ class Stalls:
         promise = Promise(
             delay_ms=DELAY_SHARE * min(failover_ms, timeout_ms),
             needs_all=not self.expectation.is_majority_enough,
-            survives_kills=system.persists_data,
             survives_outage=not needs_operator,
         )
         end_ns = max((request.end_ns for request in requests), default=0)
-        times = list(healthy_periods(record, promise, end_ns))
+        self.granted = StallExcuses(record, self._leaderships, survives_kills=system.persists_data)
+        times = list(healthy_periods(record, promise, self.granted, end_ns))
         self.periods = [time for time in times if isinstance(time, Period)]
         self.doubtful = [time for time in times if isinstance(time, Doubtful)]
 
@@ -275,7 +276,7 @@ class Stalls:
                 continue
             for series in self._series_in(periods, failures, successes_ns):
                 stall = self._stall_of(series, "node", periods, [node])
-                if stall is None:
+                if stall is None or self._has_left(node, series, successes_ns):
                     continue
                 # In some systems only the leader serves. So a node is compared only with peers in the same role.
                 leaders = _leaders_during(stall, self._leaderships)
@@ -288,6 +289,12 @@ class Stalls:
                 serving = {request.served_by for request in first_half if request.served_by is not None}
                 if serving - leaders:  # another follower served
                     yield stall
+
+    def _has_left(self, node: str, series: _Series, successes_ns: Sequence[int]) -> bool:
+        """Return whether an adapter's fault may have removed a node, and it has not served since these failures."""
+        end_ns = series.failed[-1].start_ns
+        is_gone = not successes_ns or successes_ns[-1] < end_ns
+        return is_gone and node in excuses.nodes_excused(self.granted.removed, end_ns)
 
     def _series_in(
         self, periods: Sequence[Period], failures: Sequence[Request], successes_ns: Sequence[int]
@@ -326,12 +333,15 @@ class Stalls:
             return None
         start_ns = series.failed[0].start_ns
         end_ns = series.over_by_ns
+        onset_ns = start_ns  # by which enough requests had failed at each node
         for node in nodes:
             failed_there = [request for request in series.failed if node in request.errors]
             if len(failed_there) < FAILURES_MIN:
                 return None
             # After the last attempt at this node, the node may have been able to serve (rule 2).
             end_ns = min(end_ns, failed_there[-1].start_ns)
+            onset_ns = max(onset_ns, failed_there[FAILURES_MIN - 1].end_ns)
+        start_ns = self.granted.after_adapter_faults(start_ns, min(onset_ns, start_ns + ONSET_NS_MAX))
         if end_ns <= start_ns:
             return None
 
@@ -365,6 +375,34 @@ class Stalls:
         is_awaited = (kind == "update" or wait.blocks_reads) and not self._has_given_up(period, start_ns)
         give_up_s = wait.seconds if is_awaited else 0.0
         return Bound(round(bound_s + give_up_s, 1), give_up_s)
+
+    @property
+    def least_bound_s(self) -> float:
+        """The bound after a fault, without any backoff or wait for a follower."""
+        return max(self._bound_s(0.0), self._untimed_recovery_s)
+
+    def excuses_for_length(self, stall: Stall) -> Iterator[Grant]:
+        """Yield what lets a stall that is no violation exceed `least_bound_s`."""
+        if stall.is_violation or stall.seconds <= self.least_bound_s:
+            return
+        if stall.bound_s is None:
+            excuse = excuses.NO_LIMIT
+        elif stall.give_up_s and stall.seconds > stall.bound_s - stall.give_up_s:
+            excuse = excuses.SILENT_FOLLOWER
+        else:
+            excuse = excuses.BACKOFF
+        yield Grant(excuse, (), round(1e9 * stall.from_s), round(1e9 * stall.to_s))
+
+    def excuses_of_nodes(self) -> Iterator[Grant]:
+        """Yield the excuses of the single nodes that have stopped serving for longer than `least_bound_s`."""
+        for grant in (*self.granted.unwell, *self.granted.removed):
+            requests = _started_between(self._requests, grant.from_ns, grant.until_ns)
+            for node in grant.nodes:
+                own = [request for request in requests if request.served_by == node or node in request.errors]
+                for is_served, series in groupby(own, key=partial(_is_served_by, node)):
+                    times_ns = [request.start_ns for request in series]
+                    if not is_served and (times_ns[-1] - times_ns[0]) / 1e9 > self.least_bound_s:
+                        yield Grant(grant.excuse, (node,), times_ns[0], times_ns[-1])
 
     def _may_await_follower(self, period: Period, kind: str, start_ns: int, end_ns: int) -> bool:
         """Return whether a node is silent, while the leader of the last successful update stays healthy and leads."""
@@ -438,9 +476,14 @@ def _untimed_recovery_s(system: Driver, record: RunRecord, design: Design) -> fl
     if system.service is None or system.adapter is None or system.adapter.stall_bound_s is not None:
         return 0.0
     lacks_restart_time = design.restart_s is None and any(fault.killed for fault in record.faults)
-    if design.failover_s is None or (lacks_restart_time and not design.failover_s):
+    lacks_failover_time = design.failover_s is None and len(record.nodes) > 1
+    if lacks_failover_time or (lacks_restart_time and not design.failover_s):
         return system.service.ready_timeout_s
     return 0.0
+
+
+def _is_served_by(node: str, request: Request) -> bool:
+    return request.served_by == node
 
 
 def _leaders_during(stall: Stall, all_leaderships: Sequence[Leadership]) -> set[str]:

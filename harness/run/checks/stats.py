@@ -7,6 +7,7 @@ run in which nothing succeeded until the load was over, and one of a workload wh
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.history import History, Op
@@ -16,6 +17,7 @@ from splitbrain.harness.run.checks.base import Check, merged, weak_passes
 from splitbrain.harness.run.checks.findings import NoSuccess
 from splitbrain.harness.run.checks.refusals import refusal_check
 from splitbrain.harness.store.refused_calls import possible_refusals, quoted_in
+from splitbrain.nemesis.excuses import RARE_OPERATION, Grant
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
@@ -58,7 +60,14 @@ def stats_of(run: FinishedRun) -> Check:
         note = "; ".join(
             filter(None, ["operations succeeded only after the time limit, and those do not count", note])
         )
-    return check_operations(required, run.record.node_errors, possible_refusals(run.record.facts), note)
+    check = check_operations(required, run.record.node_errors, possible_refusals(run.record.facts), note)
+    if (
+        check.valid == "valid"
+        and len(required) < len(run.ops)
+        and never_succeeded(counts(History.of(run.ops)))
+    ):
+        return replace(check, excuses=(Grant(RARE_OPERATION),))
+    return check
 
 
 def check_operations(

@@ -38,6 +38,7 @@ from splitbrain.harness.definition.drivers.capabilities import KILLS
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
+from splitbrain.harness.run.checks.design import has_fixed_primary
 from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.search.subjects.code_version import PlanCode
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
@@ -258,7 +259,7 @@ def _propose_measured(choices: Choices, log: Log, *, is_campaign: bool) -> None:
         return
     measured = _measure(choices.system, config, log)
     _limit_to_capacity(choices, measured, log)
-    if measured.all_lead and "leaderless" not in choices.explicit:
+    if measured.all_lead and _may_be_leaderless(choices):
         choices.propose(MEASURED, leaderless=True)
     if measured.spared_leader:
         log(
@@ -269,6 +270,13 @@ def _propose_measured(choices: Choices, log: Log, *, is_campaign: bool) -> None:
     _complete(choices, MEASURED, failover_s=timing.failover_ms / 1000, restart_s=timing.restart_ms / 1000)
 
 
+def _may_be_leaderless(choices: Choices) -> bool:
+    """Whether a measurement may decide that. If all nodes claim to be the fixed primary, each run reports it."""
+    return "leaderless" not in choices.explicit and not has_fixed_primary(
+        choices.system.adapter, choices.config
+    )
+
+
 def _observe_healthy_cluster(choices: Choices, log: Log, *, is_campaign: bool) -> None:
     """Start a cluster only to see its capacity.
 
@@ -276,7 +284,7 @@ def _observe_healthy_cluster(choices: Choices, log: Log, *, is_campaign: bool) -
     """
     config, explicit = choices.config, choices.explicit
     seeks_leader = is_campaign and (
-        bool(_all_kinds(config)) and config.nodes > 1 and has_leader(config) and "leaderless" not in explicit
+        bool(_all_kinds(config)) and config.nodes > 1 and has_leader(config) and _may_be_leaderless(choices)
     )
     if not (seeks_leader or _seeks_capacity(config, explicit)):
         return

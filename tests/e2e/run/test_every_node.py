@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from splitbrain.harness.clusters.real.cluster import RealCluster
 from tests.support import standbys
 
 pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.mark.integration]
@@ -23,7 +24,7 @@ def run(cli, tmp_path):
 
 @pytest.mark.parametrize("cluster", ["virtual", pytest.param("local", marks=pytest.mark.system)])
 @pytest.mark.parametrize(("adapter", "code"), [("Standbys", 0), ("Detached", 2)])
-def test_a_silent_node_is_named_and_must_talk_to_its_peers(run, tmp_path, cluster, adapter, code):
+def test_a_silent_node_is_named_and_must_receive_the_updates(run, tmp_path, cluster, adapter, code):
     done = run(adapter, cluster=cluster)
     assert (done.returncode, REFUSED in done.stdout) == (code, True), done.stdout
     for name in ("report.txt", "results.json", "report.html"):
@@ -73,18 +74,60 @@ def test_a_copy_before_the_cluster_was_ready_is_no_evidence(run, cluster, adapte
     assert "holds_no_data" in done.stdout
 
 
+@pytest.mark.parametrize(
+    ("adapter", "cluster", "code"),
+    [
+        ("Rejected", "virtual", 2),
+        ("RejectedAtRandom", "virtual", 2),
+        ("RejectedBehindDriver", "virtual", 2),
+        ("Copiers", "virtual", 0),
+        ("SlowCopiers", "virtual", 2),
+        ("DeclaredSlowCopiers", "virtual", 0),
+        pytest.param("RejectedAtOnce", "local", 2, marks=pytest.mark.system),
+        pytest.param("Copiers", "local", 0, marks=[pytest.mark.system, LONG]),
+        ("RejectedAtOnce", "virtual", 2),
+    ],
+)
+def test_traffic_is_no_evidence_unless_it_grows_with_the_updates(run, adapter, cluster, code):
+    done = run(adapter, "--time-limit", 1, cluster=cluster)
+    assert done.returncode == code, done.stdout
+    assert ("no updates reached n2 or n3" in done.stdout) == (code == 2)
+
+
+def test_a_witness_need_not_take_part(run):
+    done = run("Witnessed")
+    assert done.returncode == 0, done.stdout
+    assert "excused   witness" in done.stdout
+
+
+def test_a_witness_excuses_no_other_node(run):
+    done = run("HalfWitnessed")
+    assert done.returncode == 2, done.stdout
+    assert "no updates reached n2 either" in done.stdout
+
+
+def test_traffic_that_cannot_be_seen_is_reported_as_untested(run, monkeypatch):
+    async def unseen(_cluster, _node):
+        return None
+
+    monkeypatch.setattr(RealCluster, "bytes_received", unseen)
+    done = run("Standbys")
+    assert done.returncode == 0, done.stdout
+    assert "it is untested whether the updates reach n2 and n3" in done.stdout
+
+
 def test_probes_reach_a_shard_that_has_the_even_numbers(run):
     done = run("NumberedShards", "--nodes", 2, "--keys", 1, "--time-limit", 1)
     assert (done.returncode, "never answered" in done.stdout) == (0, False), done.stdout
 
 
-@pytest.mark.system
-def test_a_replica_that_a_fault_removes_has_taken_part(run, tmp_path):
+def test_a_replica_that_a_fault_removes_needs_no_updates(run, tmp_path):
     fault = {"fault": "custom", "aim": "named", "nodes": ["n3"], "name": "retire"}
     event = {"id": "a", "start_ms": 2500, "stop_ms": 2600, "fault": fault, "kind": "retire"}
     (tmp_path / "faults.json").write_text(json.dumps([event]))
-    done = run("Retires", "--fault-plan", "faults.json", "--time-limit", 4, cluster="local")
+    done = run("Retires", "--fault-plan", "faults.json", "--time-limit", 4)
     assert done.returncode == 0, done
+    assert "excused   removal" in done.stdout
 
 
 def test_nodes_without_a_client_are_asked_too(run):

@@ -45,6 +45,7 @@ def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_measures_that_a
     assert done.returncode == 0, done
     assert re.search(r"with 1[56](\.\d)? s to give up", (tmp_path / "store/latest/report.txt").read_text())
     assert "to forbid that, add `stall_bound_s = SECONDS`" in done.stdout
+    assert "excused   silent-follower" in done.stdout
 
 
 @pytest.mark.parametrize("options", [pytest.param(STALL, marks=LONG), MAJORITIES])

@@ -17,6 +17,7 @@ MARKER = "<!-- The rest is generated from the code; see CONTRIBUTING.md. -->"
 PAGES = {
     "docs/api.md": python_api.reference,
     "docs/commands.md": catalogues.commands,
+    "docs/exemptions.md": catalogues.exemptions,
     "docs/faults.md": catalogues.faults,
     "docs/raft-options.md": catalogues.raft_options,
     "docs/settings.md": catalogues.settings,

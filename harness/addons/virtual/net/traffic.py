@@ -28,14 +28,14 @@ class Traffic:
     """The first `ROWS_MAX` segments and datagrams between hosts, in the order of their arrival.
 
     Attributes:
-        delivered_us: for each sender and receiver, when data last arrived.
+        received_bytes: for each host, how much data has arrived.
         deliveries: for each sender and receiver, how often data has arrived.
         capture: the contents of the segments between nodes; None unless they are wanted.
     """
 
     def __init__(self, loop: SimLoop) -> None:
         self._loop = loop
-        self.delivered_us: dict[tuple[str, str], int] = {}
+        self.received_bytes: Counter[str] = Counter()
         self.deliveries: Counter[tuple[str, str]] = Counter()
         self.capture = claim_capture()
         self._rows: list[tuple[int, int, str, str, str, int, int, bool]] = []
@@ -56,7 +56,7 @@ class Traffic:
         if self.capture is not None and src != dst and data and CLIENTS not in (src, dst):
             self.capture.add(Segment(sent_us, self._loop.now_us, src, dst, ports, data, is_lost))
         if src != dst and data and not is_lost:
-            self.delivered_us[src, dst] = self._loop.now_us
+            self.received_bytes[dst] += len(data)
             self.deliveries[src, dst] += 1
         if src != dst and len(self._rows) < ROWS_MAX:
             checksum = zlib.crc32(data) & CHECKSUM_MASK

@@ -10,6 +10,7 @@ from splitbrain.harness.clusters.real.replicas import ReplicaWatch
 from splitbrain.harness.run.checks.replicas import check_replicas
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.facts import RunRecord
+from splitbrain.nemesis.excuses import DISK_ERROR, Grant
 
 LOAD_S, TIMEOUT_S = 20, 60
 NODES = ("n1", "n2", "n3")
@@ -146,8 +147,9 @@ def test_a_node_may_catch_up_only_at_the_next_write():
 @pytest.mark.parametrize("leaders", [("n1",), ()], ids=["leader", "leaderless"])
 @pytest.mark.parametrize(("excused", "valid"), [("n1", "invalid"), ("n2", "invalid"), ("n3", "valid")])
 def test_an_excuse_covers_only_its_node_and_is_noted(leaders, excused, valid):
-    check, _ = outcome(stuck, leaders=leaders, excuses={excused: "its disk"})
-    assert (check.valid, check.lines[0].endswith("its disk")) == (valid, valid == "valid")
+    check, _ = outcome(stuck, leaders=leaders, excuses={excused: DISK_ERROR})
+    assert check.valid == valid
+    assert check.excuses == ((Grant(DISK_ERROR, ("n3",)),) if valid == "valid" else ())
 
 
 @pytest.mark.parametrize(("follows_writes", "valid"), [(False, "invalid"), (True, "valid")])

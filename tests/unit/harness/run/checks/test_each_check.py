@@ -9,7 +9,7 @@ from splitbrain.checkers.compiled import fast
 from splitbrain.harness.commands import layout
 from splitbrain.harness.report import page, summary
 from splitbrain.harness.search.subjects.shrinking import stored_timeline
-from tests.support.made_up_runs import CASES, sealed_run
+from tests.support.made_up_runs import CASES, Case, outage, sealed_run
 
 HEADINGS = re.compile(r'<h[12]>([^<]*)|<p class="lead">([^<]*)(?:</p><p class="rule">([^<]*))?|<li>([^<]*)')
 
@@ -69,3 +69,38 @@ def test_the_outputs_of_a_run(name, golden, outputs_of_pass, tmp_path):
     ):  # interpreted code numbers a figure's positions differently
         pytest.skip("the kernels are not compiled")
     golden(f"tests/golden/checks/{name}.txt", text)
+
+
+def excuses_of(execution):
+    return [excuse.name for excuse in execution.results.excuses]
+
+
+def external_run(outage_end_s, folder):
+    settings = {"cluster": "external", "hosts": ("127.0.0.1",) * 3, "time_limit_s": 60}
+    return sealed_run(Case(completion=outage(6, outage_end_s), settings=settings), folder)
+
+
+def test_an_external_cluster_may_stall(tmp_path):
+    execution = external_run(22, tmp_path)
+    assert execution.results.verdict == "valid"
+    assert "no-limit" in excuses_of(execution)
+
+
+def test_an_external_cluster_must_serve_for_most_of_the_run(tmp_path):
+    assert external_run(58, tmp_path).results.code == "unavailable"
+
+
+def run_with_deletes(failing_kinds, folder):
+    completion = outage(2, 3, failing_kinds)
+    case = Case(completion=completion, deletes_at_s=(2.5,), settings={"workload_options": {"delete": True}})
+    return sealed_run(case, folder)
+
+
+def test_an_outage_may_hit_all_deletes(tmp_path):
+    execution = run_with_deletes(("write", "delete"), tmp_path)
+    assert execution.results.verdict == "valid"
+    assert excuses_of(execution) == ["rare-operation"]
+
+
+def test_deletes_may_not_fail_with_an_error_of_their_own(tmp_path):
+    assert run_with_deletes(("delete",), tmp_path).results.code == "no-success"

@@ -3,7 +3,6 @@
 import splitbrain
 from splitbrain import Config, Op
 from splitbrain.harness.definition.drivers.tuning import system_of
-from splitbrain.harness.run.checks.effect import spans_of
 from splitbrain.harness.run.checks.progress import Progress
 from splitbrain.harness.store.facts import RunRecord
 
@@ -29,7 +28,7 @@ def longest_outage(rare_fails_at_s, busy_fails_at_s=()):
         ops.append(Op(len(ops), round(at_s * 1e9) + 1, 0, outcome, "read", key, node="n1"))
     config = Config(system=f"{__file__}:Leaderless", cluster="virtual", nodes=3, time_limit_s=100)
     record = RunRecord(nodes=("n1", "n2", "n3"), end_ns=100 * 10**9)
-    return Progress(ops, system_of(config), config, record).longest_outage(spans_of(ops))
+    return Progress(ops, system_of(config), config, record).longest_outage()
 
 
 def test_a_key_that_keeps_failing_has_an_outage():

@@ -8,9 +8,10 @@ import msgspec
 import pytest
 
 from splitbrain.harness.report import axes, plot
-from splitbrain.harness.run.checks.effect import NEVER_NS, Span
+from splitbrain.harness.run.checks.effect import Span
 from splitbrain.harness.store import migrations
 from splitbrain.harness.store.results import StoredFault
+from splitbrain.nemesis.excuses import NEVER_NS
 from splitbrain.nemesis.plan.kinds import FAULTS
 
 MS = 1_000_000

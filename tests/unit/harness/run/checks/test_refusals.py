@@ -43,7 +43,7 @@ def test_panics_and_recoveries(backend, errors, verdict):
         nodes=tuple(by_node),
         stored_facts={"disk_backend": backend},
         recovery=Recovery(1, by_node),
-        log_matches=[LogMatch(node, 1, error, (error,), is_excused=False) for node, error in by_node.items()],
+        log_matches=[LogMatch(node, 1, error, (error,), excuse=None) for node, error in by_node.items()],
     )
     assert [check.valid for check in (*check_node_logs(record), *check_recovery(record))] == [verdict] * 2
 

@@ -6,7 +6,6 @@ import pytest
 import splitbrain
 from splitbrain import Config, Op
 from splitbrain.harness.definition.drivers.tuning import system_of
-from splitbrain.harness.run.checks.effect import spans_of
 from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.progress import Progress, pass_lines
 from splitbrain.harness.run.checks.stalls import Stalls
@@ -138,7 +137,17 @@ def test_a_stall_counts_only_if_it_was_over_before_a_host_was_lost(lost_s, is_st
             [(5, 6, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=30_000))],
             False,
         ),  # a sync still waits
-        ([(5, 6, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=900, sync_error=0.1))], False),
+        ([(5, 6, faults.Disk(aim="named", nodes=("n1",), sync_delay_ms=900, sync_error=0.1))], True),
+        ([(5, 35, faults.Disk(aim="named", nodes=("n1",), sync_error=0.1))], True),
+        ([(5, 35, faults.Disk(aim="named", nodes=("n1", "n2"), sync_error=0.1))], False),
+        ([(19, 35, faults.Disk(aim="named", nodes=("n1",), stalled=True))], False),
+        ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=-10_000))], True),
+        (
+            [(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=10_000))] * 2,
+            False,
+        ),  # the offsets add up
+        ([(5, 6, faults.LyingDisk(aim="named", nodes=("n3",)))], True),
+        ([(5, 6, faults.LyingDisk(aim="named", nodes=("n1",)))], False),  # it leads
     ],
 )
 def test_only_a_healthy_majority_must_serve(injected, is_stall):
@@ -270,8 +279,7 @@ def test_a_night_compares_its_longest_stall_with_earlier_ones(tmp_path):
 
 
 def longest_outage(*arguments, **keywords):
-    found = progress(*arguments, **keywords)
-    return found.longest_outage(spans_of(found._ops))
+    return progress(*arguments, **keywords).longest_outage()
 
 
 @pytest.mark.parametrize(
@@ -280,7 +288,7 @@ def longest_outage(*arguments, **keywords):
         ([(19, 35, faults.Partition(topology="bridge", nodes=NODES[:2]))], {}, "partition was partial"),
         ([(19, 35, KILL), (19, 35, faults.Pause(aim="named", nodes=("n2",)))], {}, "no majority was up"),
         ([(19, 35, faults.Loss(aim="all", nodes=NODES, probability=0.3))], {}, "delayed or lost"),
-        ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=60_000))], {}, "an earlier fault"),
+        ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=60_000))], {}, "a clock was wrong"),
         ([(26, 27, KILL)], {}, "anew after each further fault"),
         ([], {"tries": lambda _, node: node != "n2"}, "did not keep trying every node"),
     ],
