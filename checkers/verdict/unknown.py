@@ -9,6 +9,14 @@ from typing import NamedTuple
 
 #: The code of an unknown verdict that was made without one.
 INCONCLUSIVE = "inconclusive"
+#: The code of a run that the machine gave too little CPU time. It has not failed, and has not passed.
+STARVED = "starved"
+#: The codes of a failure that was seen, and could not be confirmed. No passing run outweighs it.
+UNCONFIRMED = frozenset({"unconfirmed-stall", "unconfirmed-violation"})
+#: The codes of checks that a longer or faster run might have passed.
+TOO_LITTLE = frozenset(
+    {"no-success", "nothing-to-check", "unavailable", "no-failover", "fault-without-effect"}
+)
 
 
 class Reason(NamedTuple):
@@ -31,8 +39,12 @@ REASONS = {
         "outages took most of the run",
         "give the system more time between faults; if no fault was active, read the nodes' logs",
     ),
+    STARVED: Reason(
+        "the system stalled or was too slow while its nodes, or the clients, waited for a CPU",
+        "run on a less busy machine, or with fewer `--jobs`",
+    ),
     "unconfirmed-stall": Reason(
-        "a healthy majority stalled, but splitbrain itself ran late, so the machine may be to blame",
+        "a healthy majority stalled while polls or clients were late, and the waits for a CPU could not be measured",
         "run on a less busy machine, or on Linux replay the run with `--cluster virtual`",
     ),
     "no-failover": Reason(

@@ -15,6 +15,7 @@ from typing import Any, Protocol, TypeVar
 from splitbrain.harness.definition.drivers.base import CommittedRequests
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.definition.drivers.transport import Transport
+from splitbrain.harness.store.cpu_usage import CpuSample
 from splitbrain.harness.store.facts import AdapterFault, DiskLoss, LogMatch, Recovery
 from splitbrain.harness.store.node_events import NodeEvent
 from splitbrain.harness.store.quorums import Step
@@ -52,6 +53,7 @@ class Observations:
         problems: what went wrong while the cluster was closed, including resources that were left behind.
         node_errors: the commonest exceptions in the nodes' output, with their counts.
         answered_polls_s: when each real node answered the regular poll of its status.
+        cpu_samples: on real time, what the nodes and our clients got of the CPUs.
         steps: on a virtual cluster, the segments between hosts, and the syncs if the run has disk faults.
         interference: what has stopped a node, other than a fault or the system: a pause from outside, or our mistake.
         lost_hosts: a message for each host whose connection was lost.
@@ -71,6 +73,7 @@ class Observations:
     problems: Sequence[str] = ()
     node_errors: str = ""
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
+    cpu_samples: Sequence[CpuSample] = ()
     steps: Sequence[Step] = ()
     interference: Sequence[str] = ()
     lost_hosts: Sequence[str] = ()

@@ -233,7 +233,7 @@ class FinalPhase:
         with waiting(self._announce, "every node to be ready again, and for a leader", self._timeout_s):
             record.recovery = await cluster.recover()
         if record.recovery is not None:
-            self._note_wait(record.recovery, started_ns)
+            record.recovery.ready_wait_s = self._note_wait(record.recovery, started_ns)
         if not self._settling.time_s or (not self._run.fatal_crash() and await self._settle()):
             with waiting(self._announce, "each final read to succeed", self._timeout_s):
                 await self._make_final_reads(workers)
@@ -350,7 +350,10 @@ class FinalPhase:
         if mistake := adapter_errors.find(error):
             _record_mistake(self._run, f"the final {op.f}{target}", mistake)
         elif recovery is not None and not recovery.damaged and self._run.recorder.outcomes[op.f, "ok"]:
-            recovery.read_error = recovery.read_error or failure
+            if recovery.read_error is None:
+                now_s = self._run.cluster.now_ns() / 1e9
+                recovery.read_error = failure
+                recovery.read_wait_s = now_s - timeout_s, now_s
         elif record.early_stop is None:
             context = (
                 "the faults were healed, but the system did not recover"
@@ -412,7 +415,7 @@ class FinalPhase:
             recovery.write_error = await write_probe.probe_recovery(
                 run.recorder.ops, healed_ns, connect, recovery.timeout_s
             )
-        self._note_wait(recovery, started_ns)
+        recovery.write_wait_s = self._note_wait(recovery, started_ns)
 
     async def _is_cluster_damaged(self, recovery: Recovery) -> bool:
         """Return whether the nodes that have kept their data may be unable to serve without the others."""
@@ -421,8 +424,9 @@ class FinalPhase:
             return True
         return not run.design.is_leaderless and await run.cluster.leader() in recovery.damaged
 
-    def _note_wait(self, recovery: Recovery, started_ns: int) -> None:
-        """If a step of the recovery had to wait, an outage at the end of the load has lasted until now."""
+    def _note_wait(self, recovery: Recovery, started_ns: int) -> tuple[float, float]:
+        """Return the times of a step of the recovery. If it had to wait, an outage of the load has lasted until now."""
         now_ns = self._run.cluster.now_ns()
         if now_ns - started_ns > PROMPT_S * 1e9:
             recovery.awaited_until_ns = now_ns
+        return started_ns / 1e9, now_ns / 1e9

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from splitbrain.harness.definition.config.system_profiles import SystemProfile
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.store.cluster_facts import Facts
+from splitbrain.harness.store.cpu_usage import CpuSample
 from splitbrain.harness.store.ending import STOP_CHECK, Ending, Reason
 from splitbrain.nemesis import excuses
 from splitbrain.nemesis.discards import Discard
@@ -173,6 +174,8 @@ class Recovery:
         stuck_majority: a bare majority that accepted none; `write_error` has its last error.
         slow_majorities: the bare majorities that accepted one only at the second attempt.
         late_majorities: those that needed even longer. They count as served until `blame_late_majority` is called.
+        ready_wait_s, read_wait_s, write_wait_s: when the wait for the nodes, for the read of `read_error`, and for a
+            write began and ended.
         last_claims: the nodes that claimed to lead when bare majorities were due.
         awaited_until_ns: when the wait for the nodes, or for a write, was over; None if neither was needed.
         removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
@@ -203,6 +206,9 @@ class Recovery:
     late_majorities: list[LateMajority] = field(default_factory=list)
     awaited_until_ns: int | None = None
     last_claims: tuple[str, ...] = ()
+    ready_wait_s: tuple[float, float] = (0.0, 0.0)
+    read_wait_s: tuple[float, float] = (0.0, 0.0)
+    write_wait_s: tuple[float, float] = (0.0, 0.0)
 
     def blame_late_majority(self, is_excused: Callable[[LateMajority], bool]) -> None:
         """Count the first late majority without an excuse as stuck."""
@@ -351,6 +357,8 @@ class RunRecord:
     silent_nodes: dict[str, SilentNode] = field(default_factory=dict)
     refusals: dict[int, dict[str, str]] = field(default_factory=dict)
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
+    #: On real time, what the nodes and our clients got of the CPUs; empty if the kernel does not say.
+    cpu_samples: Sequence[CpuSample] = ()
     lost_ns: int | None = None
     final_index: int | None = None
     follower_wait: FollowerWait = field(default_factory=FollowerWait)

@@ -20,7 +20,6 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 from docker.errors import APIError, NotFound
@@ -34,6 +33,7 @@ from splitbrain.harness.clusters.docker.engine import (
     Engine,
     error_summary,
     id_of,
+    local_pid,
 )
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.definition.config.credentials.masking import mask
@@ -107,8 +107,7 @@ class Deployed:
         # Take a running container if there is one; a stopped one has the PID 0.
         container = min(self._containers.values(), key=lambda candidate: not candidate.attrs["State"]["Pid"])
         try:  # another engine's bridge may have the same name, so a container must be one of our processes too
-            mounts = Path(f"/proc/{container.attrs['State']['Pid']}/mountinfo").read_text(encoding="utf-8")
-            return id_of(container) in mounts and socket.if_nametoindex(bridge) > 0
+            return local_pid(container) is not None and socket.if_nametoindex(bridge) > 0
         except OSError:
             return False
 

@@ -50,6 +50,7 @@ from splitbrain.harness.clusters.docker.engine import (
     exec_in,
     id_of,
     in_thread,
+    local_pid,
 )
 from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
@@ -268,6 +269,13 @@ class ComposeMachines(Machines):
         (self._scratch / HOSTS.name).write_text(
             HOSTS.read_text(encoding="utf-8") + "\n" + self._deployed_nodes.hosts_lines(), encoding="utf-8"
         )
+
+    def first_pid(self, node: str) -> int | None:
+        return local_pid(self._deployed_nodes.container(node))
+
+    @property
+    def has_client_container(self) -> bool:
+        return self._clients is not None
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
         if self._clients is not None:

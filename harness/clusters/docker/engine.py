@@ -197,6 +197,16 @@ def run_script(
     return code or 0, output.decode(errors="replace").strip()
 
 
+def local_pid(container: Container) -> int | None:
+    """Return a container's first process, as last inspected; None unless that is a process of this machine."""
+    pid: int = container.attrs["State"]["Pid"]
+    try:  # Docker mounts files such as /etc/hostname from a directory that is named after the container
+        mounts = Path(f"/proc/{pid}/mountinfo").read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    return pid if id_of(container) in mounts else None
+
+
 def id_of(resource: Model) -> str:
     """Return the ID of a container, network or image. The SDK declares it as optional, but the engine sets it."""
     return str(resource.id)

@@ -38,6 +38,7 @@ from splitbrain.harness.clusters.docker.engine import (
     exec_in,
     id_of,
     in_thread,
+    local_pid,
     responds,
 )
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES
@@ -217,6 +218,10 @@ class DockerMachines(Machines):
             self._addresses[self._names[0]], self.service.client_port
         )
 
+    @property
+    def has_client_container(self) -> bool:
+        return self._clients is not None
+
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
         return self._clients.command(argv) if self._clients else argv
 
@@ -376,6 +381,9 @@ class DockerMachines(Machines):
     def pids(self, node: str) -> Sequence[int]:
         # The first two processes are Docker's init and the keeper.
         return tree.members(self._containers.pid(node))[2:] if self._containers.has_direct_access else ()
+
+    def first_pid(self, node: str) -> int | None:
+        return local_pid(self._containers.container(node))
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
         if number != signal.SIGKILL:

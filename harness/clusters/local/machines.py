@@ -236,6 +236,10 @@ class LocalMachines(Machines):
     def pids(self, node: str) -> Sequence[int]:
         return tree.members(self._processes[node].pid)
 
+    def first_pid(self, node: str) -> int | None:
+        process = self._processes.get(node)
+        return process.pid if process is not None and process.returncode is None else None
+
     async def send_signal(self, node: str, number: signal.Signals) -> None:
         pid = self._processes[node].pid
         if number != signal.SIGKILL:

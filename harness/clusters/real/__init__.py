@@ -7,6 +7,7 @@ supervisor   starts, kills and pauses processes, and notices their exits; `resta
 events       one stream of node events, from logs, polls and the supervisor
 access       one interface to a running node: over `http`, or through an adapter in the process of `clients`
 machines     the interface that each kind of cluster implements
+cpu_sampler  how long the nodes and the clients used a CPU, and waited for one
 node         the state of one node
 run_loop     the event loop and the clock of a run
 preflight    rejects a plan that cannot test the system

@@ -84,6 +84,11 @@ class Clients:
         self._cpu_due_s = 0.0
         self.errors: dict[str, str] = {}  # for each node, the adapter's error in the last status poll
 
+    @property
+    def pid(self) -> int | None:
+        """The ID of the process; None until it has been started."""
+        return None if self._process is None else self._process.pid
+
     async def ask(self, kind: str, *arguments: Any) -> Any:
         """Send a request and return its response, if it has one; raise `SetupError` if the process has exited."""
         if self._reader is None:

@@ -27,6 +27,8 @@ import msgspec
 from splitbrain.harness.clusters.base import Observations, OptionalFeatures, RefusedError
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.access import AdapterAccess
+from splitbrain.harness.clusters.real.cpu_sampler import CpuSampler
+from splitbrain.harness.clusters.real.host import cpu_meter
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.node import RealNode
@@ -69,6 +71,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._adapter_faults: list[AdapterFault] = []
         self._latest_faults: dict[tuple[str, str], AdapterFault] = {}  # by name and node
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
+        self._cpu_sampler = CpuSampler(machines, self.access, self.now_ns)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         try:
@@ -149,6 +152,8 @@ class RealCluster(RealTarget, OptionalFeatures):
             self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))
         if not has_virtual_time:  # there the tracer prevents overwrites
             self._tasks.append(asyncio.create_task(self.supervisor.assertions.follow()))
+        if not has_virtual_time and cpu_meter.is_available():
+            self._tasks.append(asyncio.create_task(self._cpu_sampler.follow()))
         if machines.network is not None and machines.plan.faults:
             self._tasks.append(asyncio.create_task(machines.network.prepare_to_probe()))
 
@@ -307,6 +312,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         loop, machines = self._loop, self.machines
         loop.stop_clock()
         await cancel(*self._tasks)
+        await loop.close_step(self._cpu_sampler.finish())
         await self.monitor.close()
         await self.supervisor.slowness.close()
         for node in self.nodes:
@@ -372,6 +378,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             log_times=self.events.log_times(),
             problems=self._loop.problems,
             answered_polls_s=self.monitor.answered_polls_s,
+            cpu_samples=self._cpu_sampler.samples,
             interference=self.supervisor.interference,
             lost_hosts=[loss.message for loss in self.machines.lost_hosts().values()],
             lost_ns=self._lost_ns(),

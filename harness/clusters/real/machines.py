@@ -190,6 +190,11 @@ class Machines(ABC):
         """Wrap a command line, so that it runs where the nodes' addresses can be reached."""
         return argv
 
+    @property
+    def has_client_container(self) -> bool:
+        """Whether the process of `start_clients` only relays to one in a container."""
+        return False
+
     async def start_clients(self, argv: Sequence[str]) -> PipedProcess:
         """Start the clients' process where it reaches the nodes."""
         # An external cluster may be reachable only through the user's proxy.
@@ -286,6 +291,11 @@ class Machines(ABC):
         """Return the processes of a node that are visible from here."""
         del node
         return ()
+
+    def first_pid(self, node: str) -> int | None:
+        """Return the process of this machine from which all those of a node descend; None if there is none."""
+        del node
+        return None
 
     def _launcher_variables(self) -> dict[str, str]:
         """Return what `nemesis.linux.programs` needs besides its command line and the secrets."""

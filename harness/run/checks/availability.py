@@ -33,6 +33,7 @@ from splitbrain.harness.run.checks import overload
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.effect import Span, spans_in, spans_of
 from splitbrain.harness.run.checks.fault_times import overtime_ns
+from splitbrain.harness.run.checks.starvation import Starvation, Symptom, starvation_of
 from splitbrain.harness.store.facts import FaultRecord, RunRecord
 from splitbrain.nemesis.excuses import NEVER_NS
 from splitbrain.nemesis.plan.faults import Disk
@@ -79,7 +80,22 @@ class Availability(msgspec.Struct, frozen=True):
 
 
 def evaluate(run: FinishedRun) -> Iterator[Check]:
-    yield run.once(availability_of)
+    check = run.once(availability_of)
+    if check.valid != "valid" and run.record.cpu_samples:
+        starvation = run.once(starvation_of)
+        check = starvation.excused(check, _symptoms(check, starvation, run.config.time_limit_s))
+    yield check
+
+
+def _symptoms(check: Check, starvation: Starvation, time_limit_s: float) -> list[Symptom]:
+    """Return the outages that are too long by themselves, or else the whole load."""
+    overall = msgspec.convert(check.details, Availability)
+    symptoms = []
+    for figures in (overall, *(overall.by_kind or {}).values()):
+        if figures.share_out > SHARE_OUT_MAX:
+            end_s = figures.outage_from_s + figures.longest_outage_s
+            symptoms.append(starvation.of_service(figures.outage_from_s, end_s))
+    return symptoms or [starvation.of_load(time_limit_s)]
 
 
 def availability_of(run: FinishedRun) -> Check:

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.verdict.unknown import TOO_LITTLE
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.requirements import fault_kinds
 from splitbrain.harness.definition.drivers.base import Driver
@@ -33,10 +34,6 @@ if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
 
 CHECK = BUDGET_CHECK
-#: The codes of unknown checks that a longer run might have passed.
-TOO_LITTLE = frozenset(
-    {"no-success", "nothing-to-check", "unavailable", "no-failover", "fault-without-effect"}
-)
 
 
 def evaluate(run: FinishedRun) -> Iterator[Check]:

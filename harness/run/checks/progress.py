@@ -2,16 +2,17 @@
 
 A *stall* is a time in which healthy nodes did not serve (`harness.run.checks.stalls`). It is a violation if it lasts
 longer than its *bound*, the time that a correct system may need. The flag `--liveness` adds a *phase* after the
-workload, in which a majority is healed and must answer each of its clients. The machine has *kept its pace* if it gave
-the nodes and clients enough CPU time.
+workload, in which a majority is healed and must answer each of its clients. `harness.run.checks.starvation` says when
+the machine is to blame.
 
 The first of these cases that applies gives the result:
 
-    in the phase, a client completed too few operations                       invalid
-    a stall of 12 s with a bound of 10 s, while the machine kept its pace     invalid
+    in the phase, a client completed too few operations                       invalid, unless it was starved
+    a stall of 12 s with a bound of 10 s, in which nothing was starved        invalid
     four transfers of leadership were accepted, and none happened             invalid
-    that stall on real time, while polls or timeouts were late too            unknown: the machine may have been busy
+    that stall, if starvation was not measured, and polls were late           unknown: the machine may have been busy
     that stall, of which a later fault of the adapter was active for 3 s      unknown: it may have prolonged the stall
+    that stall, or that phase, while the nodes or the clients were starved    unknown: starved
     the run had the phase                                                     valid
     otherwise                                                                 the run has no such check
 """
@@ -42,6 +43,7 @@ from splitbrain.harness.run.checks.exercise import Disruption, Exercise
 from splitbrain.harness.run.checks.findings import IgnoredTransfers, NoProgress
 from splitbrain.harness.run.checks.outages import OUTAGE_S_MIN, Outages
 from splitbrain.harness.run.checks.stalls import Request, Stalls, requests_of
+from splitbrain.harness.run.checks.starvation import Starvation, Symptom
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.failure import LIVENESS, STALL, Failure
 from splitbrain.harness.store.node_events import leaderships
@@ -52,7 +54,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.run.checks.finished_run import FinishedRun
 
 CHECK = LIVENESS
-# On real time, a machine has kept its pace if:
+# Where starvation cannot be measured, a machine has kept its pace if:
 POLL_GAP_S_MAX = 3.5  # each node answered polls of its status this often
 LATE_S_MAX = 0.5  # and no request ended this long after its timeout
 REMEDY = "if the system may need that long, raise --liveness-bound, or set stall_bound_s in its adapter"
@@ -92,6 +94,7 @@ class Progress:
         self._record = record
         self._design = design_of(system, config, record)
         self._requests = requests_of(ops, system, config, record)
+        self._starvation = Starvation(system, config, record)
 
     @cached_property
     def _search(self) -> Stalls:
@@ -137,11 +140,9 @@ class Progress:
     def check(self) -> tuple[Check, ...]:
         """Return the check `liveness`, if progress was lacking or the run had the phase of `--liveness`; else ()."""
         phase = self._record.liveness
-        if phase is not None and phase.stuck:  # the clients that completed too few operations
-            check = check_liveness(phase)
-            # The phase's deadline is the time of the failure.
-            deadline_s = self._config.time_limit_s + phase.plan.bound_ms / 1000
-            return (replace(check, details={**check.details, "deadline_s": deadline_s}),)
+        phase_check = None if phase is None else self._check_phase(phase)
+        if phase_check is not None and phase_check.valid == "invalid":
+            return (phase_check,)
 
         too_long = list(self._violations())
         violations = [stall for stall in too_long if not self._may_be_due_to_later_faults(stall)]
@@ -167,9 +168,24 @@ class Progress:
             return (
                 Check(LIVENESS, "unknown", (*too_long[0].lines(), LATER_FAULTS), code="unconfirmed-stall"),
             )
-        if phase is not None:
-            return (check_liveness(phase),)
-        return ()
+        if starved := next(filter(self._is_starved, self._stalls), None):
+            check = Check(LIVENESS, "invalid", starved.lines())
+            return (self._starvation.excused(check, [self._starvation.of_stall(starved)]),)
+        return () if phase_check is None else (phase_check,)
+
+    def _check_phase(self, phase: LivenessRecord) -> Check:
+        check = check_liveness(phase)
+        if not phase.stuck:  # the clients that completed too few operations
+            return check
+        # The phase's deadline is the time of the failure.
+        deadline_s = self._config.time_limit_s + phase.plan.bound_ms / 1000
+        check = replace(check, details={**check.details, "deadline_s": deadline_s})
+        return self._starvation.excused(
+            check, [Symptom(self._config.time_limit_s, deadline_s, phase.plan.core)]
+        )
+
+    def _is_starved(self, stall: Stall) -> bool:
+        return stall.is_violation and self._starvation.explains([self._starvation.of_stall(stall)])
 
     def _may_be_due_to_later_faults(self, stall: Stall) -> bool:
         """Return whether a stall is within its bound, apart from the adapter's faults that it had to wait out."""
@@ -178,10 +194,12 @@ class Progress:
         return stall.bound_s is not None and stall.seconds - active_s <= stall.bound_s
 
     def _violations(self) -> Iterator[Stall]:
-        """Yield the stalls that exceed their bound, except those that are reported in another way."""
+        """Yield the stalls that exceed their bound, except those that are starved or reported in another way."""
         recovery = self._record.recovery
         has_failed_to_recover = recovery is not None and recovery.is_stuck
-        too_long = [stall for stall in self._stalls if stall.is_violation]
+        if self._starvation.explains(self._starvation.of_recovery()):  # that check then blames nothing
+            has_failed_to_recover = False
+        too_long = [stall for stall in self._stalls if stall.is_violation and not self._is_starved(stall)]
         for position, stall in enumerate(too_long):
             # One outage may stall updates, reads and single nodes. Only the first of these is reported.
             if any(_overlap(stall, other) for other in too_long[:position]):
@@ -208,6 +226,8 @@ class Progress:
         """Return whether the machine ran the nodes and the clients promptly during a stall, and so did not cause it."""
         if self._config.cluster_kind.has_virtual_time:
             return True  # a busy machine does not show in virtual time
+        if self._starvation.is_measured(self._starvation.of_stall(stall)):
+            return True  # it was not starved, so late polls are the system's doing
 
         # The harness polls the status of each node. A node that gets CPU time answers, even if it serves no client.
         for node in stall.nodes:

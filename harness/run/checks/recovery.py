@@ -2,8 +2,8 @@
 
 `nemesis.excuses` has the cases in which they need not. Writes are not probed if all are conditional, as with locks.
 
-The result is only unknown if the error is a programming error in the adapter. So are failing final reads, if a fault
-destroyed data, or no such read succeeded in the whole run.
+The result is only unknown if the error is a programming error in the adapter, or the machine starved the run. So are
+failing final reads, if a fault destroyed data, or no such read succeeded in the whole run.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from splitbrain.harness.run.checks.availability import last_successful_update
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.progress import progress_of
 from splitbrain.harness.run.checks.refusals import refusal_check
+from splitbrain.harness.run.checks.starvation import starvation_of
 from splitbrain.harness.run.checks.stats import stats_of
 from splitbrain.harness.store.facts import REMOVES_REMEDY, Recovery, RunRecord
 from splitbrain.harness.store.failure import Failure
@@ -41,7 +42,11 @@ def evaluate(run: FinishedRun) -> tuple[Check, ...]:
     def node_lines(kind: str) -> Sequence[str]:
         return run.once(progress_of).lines_since_success(kind)
 
-    return check_recovery(run.record, never_succeeded, node_lines)
+    checks = check_recovery(run.record, never_succeeded, node_lines)
+    if checks and checks[0].valid == "invalid" and run.record.cpu_samples:
+        starvation = run.once(starvation_of)
+        return (starvation.excused(checks[0], starvation.of_recovery()),)
+    return checks
 
 
 def check_recovery(

@@ -24,6 +24,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from splitbrain.checkers.verdict.unknown import STARVED, TOO_LITTLE, UNCONFIRMED
 from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.drivers.invariants import INVARIANTS
@@ -153,15 +154,21 @@ def by_relevance(checks: Sequence[Check]) -> list[Check]:
     """Return the checks that are not valid: invalid ones first, then a node's crash, then the other unknown ones.
 
     A crash, and next a lost connection or a refused call, rank higher because they often cause the other checks to be
-    unknown. A checker that only lacked input ranks last, because another check says why.
+    unknown. An unconfirmed failure comes next. A checker that only lacked input ranks last, because another check says
+    why. A starved check explains those that tested too little, and no other: so it is first only if nothing else is
+    wrong.
     """
     failing = [check for check in checks if check.valid != "valid"]
+    is_starved = any(check.code == STARVED for check in failing)
     return sorted(
         failing,
         key=lambda check: (
             check.valid != "invalid",
             not check.shows_bug,
             check.code not in (ConnectionLost.code, RefusedCall.code),
+            check.code not in UNCONFIRMED,
+            is_starved and check.code in TOO_LITTLE,
+            check.code == STARVED,
             _lacks_input(check),
         ),
     )

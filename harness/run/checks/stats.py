@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.history import History, Op
+from splitbrain.checkers.verdict.unknown import TOO_LITTLE
 from splitbrain.checkers.workloads.stats import client_errors, counts, explain_no_success, never_succeeded
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.run.checks.base import Check, merged, weak_passes
@@ -30,6 +31,11 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     if stats.valid == "valid" and merged(run.checks) == "valid" and not run.record.is_test_driven:
         if why := _why_unobserved(run.checks):
             stats = Check(CHECK, "unknown", (why,), code="nothing-to-check")
+    if stats.code in TOO_LITTLE and run.record.cpu_samples:
+        from splitbrain.harness.run.checks.starvation import starvation_of  # noqa: PLC0415 - not for a scenario
+
+        starvation = run.once(starvation_of)
+        stats = starvation.excused(stats, [starvation.of_load(run.config.time_limit_s)])
     yield stats
 
 
