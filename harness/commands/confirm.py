@@ -87,6 +87,8 @@ def _totals(result: Night) -> str:
 def _next_step(result: Night, config: settings.Settings, again: str) -> str:
     if any(finding.state in FAILING for finding in result.findings):
         return f"fix the failure above, and confirm again: {again}"
+    if result.starvation_gap:
+        return f"confirm again when the machine is less busy: {again}"
     if result.problems or any(finding.uncovered for finding in result.findings if finding.state != "fixed"):
         return "correct what is reported above, and confirm again"
     if result.valid != "valid":

@@ -246,6 +246,7 @@ def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Con
     compared = [line for note in original.notes for line in one_message(note).split("\n")]
     rows: list[Line] = [Row("" if number else "compared", line) for number, line in enumerate(compared)]
     rows += [f"note: {one_message(note)}" for note in notes]
+    rows += map(one_line, replay.starvation_notes())
     # A run that was stopped halfway allows no conclusion, and one that equals the original needs none.
     has_count = args.tries is not None or (saved is not None and not (identical and replay.tries == 1))
     outcome = replay.conclusion if has_count and args.until is None else ""
@@ -256,15 +257,13 @@ def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Con
         "identical": identical,
         "same_version": is_same_version if replay.is_run else None,
         "valid": JSON_VALID[replay.valid],
+        "code": replay.code,
         "tries": replay.tries,
+        "starved_runs": replay.starved.to_json(),
         "reproduced": replay.reproduced,
         "outcome": replay.outcome(is_identical=bool(identical)) if saved else None,
         "cluster": plan.config.cluster,
     }
-    if replay.valid != "unknown":
-        summary["code"] = ""
-    elif not summary["code"]:  # that run has a verdict, so only more tries are missing
-        summary["code"] = "too-few-tries"
 
     # A different history is our own bug only if nothing changed. A test is the user's code, which may have.
     is_unchanged = is_same_version and plan.config.subject_kind.has_workload and not args.system_options

@@ -131,8 +131,12 @@ def main(args: argparse.Namespace) -> int:
             "shrink; give a run that is invalid or in which a node crashed. If this run did fail, "
             "`splitbrain replay` shows where the repetition diverges"
         )
+    other_failures = [
+        Row("also", f"an attempt failed in another way, and is kept in {other.run_dir}")
+        for other in (reduction.other_runs if reduction else ())
+    ]
     if reduction is None or not reduction.search.cases:  # no candidate reproduced the failure
-        console.show_rows(Row("original", str(run_dir / files.REPORT)))
+        console.show_rows(*other_failures, Row("original", str(run_dir / files.REPORT)))
         console.print_verdict("unknown", _why_not_shown(reduction))
         return EXIT_CODES["unknown"]
 
@@ -143,6 +147,7 @@ def main(args: argparse.Namespace) -> int:
         else:
             print_evidence(summary.evidence(execution, is_verbose=False, signature=signature), console)
         rows: list[Line] = [Row("shrunk", _search_in_words(plan, reduction, execution, args.tries))]
+        rows += other_failures
         is_saved = False
         if saved is not None:
             is_saved, reason = _improve(saved, start, reduction, execution, display, budget.end_s)

@@ -43,7 +43,6 @@ class CheckKind(NamedTuple):
         is_coverage: it asks whether the run tested enough, and so is waived if the run stopped at a violation.
         notes_causes: the notes of its pass may explain the failure of another check, and are shown beside that.
         shows_no_bug: it is at worst unknown, so the simulator's shrinker saves the time for it.
-        depends_on_speed: an overloaded machine can make a correct system fail it.
     """
 
     title: str = ""
@@ -59,7 +58,6 @@ class CheckKind(NamedTuple):
     is_coverage: bool = False
     notes_causes: bool = False
     shows_no_bug: bool = False
-    depends_on_speed: bool = False
 
 
 _LINEARIZABILITY = "Each operation must take effect at one point between its invocation and its completion."
@@ -122,7 +120,6 @@ KINDS = {
     "recovery": CheckKind(
         title="Recovery after healing",
         rule="After all faults are healed, every node must become ready, and reads and writes must succeed.",
-        depends_on_speed=True,
         is_inside_nodes=True,
         cuts_run_short=True,
         is_about_recovery=True,
@@ -146,7 +143,6 @@ KINDS = {
     "liveness": CheckKind(
         title="Progress of a healthy majority",
         rule="A majority of nodes that is up and connected must serve its clients.",
-        depends_on_speed=True,
         cuts_run_short=True,
         is_about_recovery=True,
         needs_more_than_history=True,
@@ -171,13 +167,11 @@ KINDS = {
     "stats": CheckKind(
         title="Successful operations of each kind",
         rule="Every kind of operation must succeed at least once.",
-        depends_on_speed=True,
         shows_no_bug=True,
     ),
     "availability": CheckKind(
         title="Availability",
         rule="Outages must not take up most of the run.",
-        depends_on_speed=True,
         is_coverage=True,
         shows_no_bug=True,
     ),

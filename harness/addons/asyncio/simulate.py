@@ -256,6 +256,7 @@ def _run_campaign(prepared: Prepared, seeds: int, work: Work) -> Campaign:
         test_session.limits = (
             *tally.exercise.disk_limits,
             *(f"not tested: {gap.description}" for gap in refused),
+            *tally.starved.notes(),
         )
         for warning in tally.warnings:
             warnings.warn(warning, WeakPassWarning, stacklevel=1)
@@ -325,12 +326,12 @@ def _run_on_cluster(test_call: Any, prepared: Prepared, seeds: int) -> BaseExcep
     campaign = _run_campaign(prepared, seeds, run_stored)
     if not campaign.tally.has_failure:
         return _error_if_inconclusive(campaign)
-    if is_pytest_outcome(subject.error):
-        return subject.error
-    result = campaign.tally.failures()[0].first
-    return _attach_report(
-        subject.error or _make_error(f"{result.valid}: {result.reason}"), result.seed, report
-    )
+    result, error = campaign.tally.failures()[0].first, subject.error
+    if is_pytest_outcome(error):
+        if not result.must_be_kept:
+            return error
+        error = None  # a skip must not hide what the run had shown by then
+    return _attach_report(error or _make_error(f"{result.valid}: {result.reason}"), result.seed, report)
 
 
 def _error_if_inconclusive(campaign: Campaign) -> BaseException | None:
@@ -341,7 +342,8 @@ def _error_if_inconclusive(campaign: Campaign) -> BaseException | None:
     tally = campaign.tally
     if tally.valid == "valid":
         return None
-    return _make_error("\n".join([*(group.first.reason for group in tally.failures()), *tally.gaps()]))
+    reasons = [group.first.reason for group in tally.failures()]
+    return _make_error("\n".join([*reasons, *tally.gaps(), *tally.starved.notes()]))
 
 
 def _make_error(message: str) -> BaseException:

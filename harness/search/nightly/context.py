@@ -17,6 +17,7 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import postponed
+from splitbrain.harness.run.checks.signature import Signature
 from splitbrain.harness.search.nightly.findings import FAILING, Finding, Night, rough_duration
 from splitbrain.harness.search.nightly.recheck import Recheck
 from splitbrain.harness.search.nightly.settings import Settings, Suite
@@ -74,7 +75,6 @@ class NightContext:
         self.suites = {suite.name: suite for suite in settings.suites}
         self.rechecks: list[Recheck] = []
         self.triage = Triage(settings, self.rechecks)
-        self.recheck_runs = 0
         self.confirmation = ""
         self.started_s = time.monotonic() - night.seconds
         self.budget = TimeBudget(self.time_at(1.0))
@@ -108,6 +108,20 @@ class NightContext:
         entries = [(bug, self.triage.entry_for(suite, bug)) for bug in result.by_bug()]
         self.night.accepted_runs.update({entry for _, entry in entries if entry})
         return [bug for bug, entry in entries if not entry]
+
+    def note_rerun(self, recheck: Recheck, result: Result) -> None:
+        """Count a run of a saved failure. The reports name it if it was starved, or shows an unconfirmed failure."""
+        night, name = self.night, f"a rerun of {recheck.finding.name}"
+        if result.is_starved:
+            night.starved_reruns.add(result, name)
+            return
+        night.other_reruns += 1
+        # An unconfirmed stall in a rerun of an accepted stall is taken for that one.
+        is_same_check = Signature.parse(result.signature).check == recheck.failure.check
+        if result.is_unconfirmed and not (is_same_check and recheck.finding.accepted is not None):
+            night.problem_code = result.code
+            where = f" (kept in {result.run_dir})" if result.run_dir else ""
+            night.add_problem(f"{name} may have failed{where}: {result.reason}")
 
     def note_other_bugs(self, rechecks: Sequence[Recheck], task: Task, result: Result) -> bool:
         """Note the further bugs in a run of saved failures; return whether one of them is the first of its kind."""
@@ -228,7 +242,7 @@ class NightContext:
     def _done(self) -> str:
         tallies = [campaign.tally for campaign in self.night.campaigns]
         counts = {
-            "rerun": self.recheck_runs,
+            "rerun": self.night.other_reruns,
             "basic check": sum(len(tally.checklist.results) for tally in tallies),
             "new seed": sum(tally.seeds for tally in tallies),
             "failure": sum(finding.state in FAILING for finding in self.night.findings),

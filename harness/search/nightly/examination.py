@@ -110,7 +110,7 @@ class Examiner:
 
         for recheck, _, result in self._run_jobs(jobs(), is_parallel=False) if runs else ():
             self._context.triage.follow_renaming(recheck, result)
-            if recheck in is_tried:
+            if recheck in is_tried and not result.is_starved:
                 is_tried[recheck] |= result.valid != "unknown" or result.answered > 0
             # Without a completed search, nothing says that it needed its faults on the system as it was.
             is_unshrunk = recheck.saved.form(FormName.BEST).state is not FormState.SHRUNK
@@ -178,6 +178,10 @@ class Examiner:
             ):
                 start, stored = self._start_of_shrinking(recheck, plan)
                 reduction = subject_of(plan.config).shrink(start, seconds, stored, finding.signature)
+                for other in reduction.other_runs if reduction else ():
+                    self._context.note_other_bugs(
+                        [recheck], trials.task_of(other.plan), summarize_in_full(other)
+                    )
                 is_kept = False
                 is_interrupted = reduction is not None and reduction.is_interrupted
                 if reduction is not None and (reduction.search.cases or not (stored or is_interrupted)):
@@ -248,6 +252,7 @@ class Examiner:
             keep=keep,
             is_optional=is_optional,
         ):
+            self._context.note_rerun(recheck, result)
             self._context.note_other_bugs([recheck], task, result)
             yield recheck, task, result
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from splitbrain.checkers.verdict.text import shell_command
+from splitbrain.checkers.verdict.unknown import STARVED, UNCONFIRMED
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.config.obstacles import Cause, label_of
@@ -32,6 +33,7 @@ from splitbrain.harness.search.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.search.reproduce.forms import FormName
 from splitbrain.harness.search.reproduce.trials import BEST, Kind
 from splitbrain.harness.search.subjects.base import Result
+from splitbrain.harness.search.subjects.starved_runs import RUNS_NAMED, StarvedRuns
 from splitbrain.harness.search.sweep.tally import Tally
 from splitbrain.harness.store.left_behind import Entry
 from splitbrain.harness.store.results import find_results
@@ -368,8 +370,7 @@ class SuiteCampaign:
         self.cut_short += is_accepted and result.is_cut_short
         self.tally.add(result.excused() if is_accepted else result)
         self.tally.give_up_if_futile()
-        is_counted = result.is_failure or not result.is_unreached
-        if is_counted and self.next_place is not None and result.seed in self.dealt_seeds:
+        if result.is_counted and self.next_place is not None and result.seed in self.dealt_seeds:
             self.dealt_seeds.remove(result.seed)
             self.next_place += 1
 
@@ -391,6 +392,8 @@ class SuiteCampaign:
         if kinds := sum(why.cause is Cause.SEEDS for why in self.tally.exercise.skipped.values()):
             yield f"{counted(kinds, 'fault mix', 'fault mixes')} got no seed"
         yield from map(str, self.tally.cut_runs)
+        if starved := self.tally.starved.runs:
+            yield f"{counted(len(starved), 'starved run')} ({', '.join(run.name for run in starved[:RUNS_NAMED])})"
         yield from self.caveats()
 
     def stall_trend(self) -> Iterator[str]:
@@ -440,6 +443,8 @@ class Night:
         ended: whether the nightly run has ended, normally or by Ctrl-C.
         has_disagreement: two checkers disagreed on some run, which is an internal error.
         has_refused_call: a suite could not be calibrated, because its system needs a call that the harness refuses.
+        problem_code: the code of an unknown verdict that only `problems` explain.
+        starved_reruns, other_reruns: the runs of saved failures that were starved, and the number of the others.
         commit: the commit of the checkout that is tested.
         arguments: the command-line arguments that select the settings and the suites, for the rerun command.
         accepted_runs: for each key of `[accept]`, the number of runs in which it excused a bug.
@@ -456,6 +461,9 @@ class Night:
     ended: bool = False
     has_disagreement: bool = False
     has_refused_call: bool = False
+    problem_code: str = "harness-error"
+    starved_reruns: StarvedRuns = field(default_factory=StarvedRuns)
+    other_reruns: int = 0
     commit: str | None = None
     arguments: tuple[str, ...] = ()
     accepted_runs: Counter[str] = field(default_factory=Counter)
@@ -473,6 +481,20 @@ class Night:
             self.problems.append(message)
 
     @property
+    def starvation_gap(self) -> str:
+        """Why the starved reruns rule out a pass and a fix; "" if they do not. Each suite judges its own new seeds."""
+        return self.starved_reruns.gap(self.other_reruns)
+
+    @property
+    def may_mark_fixed(self) -> bool:
+        """False if a rerun has shown an unconfirmed failure, or too many were starved."""
+        return not self.starvation_gap and self.problem_code not in UNCONFIRMED
+
+    def starvation_notes(self) -> list[str]:
+        gap = self.starvation_gap
+        return [*self.starved_reruns.notes(), f"unknown: {gap}"] if gap else self.starved_reruns.notes()
+
+    @property
     def valid(self) -> Valid:
         """The overall verdict: invalid if anything fails, else unknown if anything is unknown or incomplete."""
         verdicts = {finding.valid for finding in self.findings} | {
@@ -480,7 +502,7 @@ class Night:
         }
         if "invalid" in verdicts:
             return "invalid"
-        is_complete = self.ended and not self.interrupted and not self.problems
+        is_complete = self.ended and not (self.interrupted or self.problems or self.starvation_gap)
         return "valid" if is_complete and "unknown" not in verdicts else "unknown"
 
     @property
@@ -492,9 +514,13 @@ class Night:
             return "interrupted"
         if self.has_refused_call:
             return RefusedCall.code
+        if self.problem_code in UNCONFIRMED:
+            return self.problem_code
+        if self.starvation_gap:
+            return STARVED
         codes = [campaign.tally.code for campaign in self.campaigns] + [
             "node-crashed" if finding.state in FAILING else "too-few-tries"
             for finding in self.findings
             if finding.valid == "unknown"
         ]
-        return next(filter(None, codes), "harness-error")
+        return next(filter(None, codes), self.problem_code)

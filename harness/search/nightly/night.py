@@ -379,8 +379,11 @@ class _NightRunner:
             runs = [run for run in turn if run and run[0].finding.state not in FAILING]
             for is_parallel in dict.fromkeys(kind.is_parallel for _, kind, _ in runs):
                 jobs = timely(run for run in runs if run[1].is_parallel is is_parallel)
-                if first := next(jobs, None):
-                    self._recheck(itertools.chain([first], jobs), is_parallel=is_parallel, is_trial=False)
+                for _ in range(2):  # a plan whose run was starved runs once more
+                    if first := next(jobs, None):
+                        batch = itertools.chain([first], jobs)
+                        starved = self._recheck(batch, is_parallel=is_parallel, is_trial=False)
+                        jobs = (job for job in starved if budget.fits(job[1]))
         return list(started)
 
     def _run_trials(self, rechecks: Sequence[Recheck], until_s: float) -> None:
@@ -431,8 +434,14 @@ class _NightRunner:
             task
         )
 
-    def _recheck(self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool) -> None:
-        """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
+    def _recheck(
+        self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool
+    ) -> list[tuple[Trial, Task]]:
+        """Run tasks for saved failures, record the results, and keep or delete each run's directory.
+
+        Return the jobs that were starved.
+        """
+        starved = []
         is_optional = is_trial and not self._context.confirmation
         runs = self._context.run_jobs(
             jobs,
@@ -441,13 +450,18 @@ class _NightRunner:
             is_optional=is_optional,
         )
         for (rechecks, kind), task, result in runs:
-            self._context.recheck_runs += 1
+            self._context.note_rerun(rechecks[0], result)
             for recheck in rechecks:
                 self._add_recheck_result(recheck, kind, task, result, is_trial=is_trial)
             is_fair = kind.group != "slow" or rechecks[0].failure.check in result.broken  # see `slow_motion`
             if is_fair and self._context.note_other_bugs(rechecks, task, result):
                 self._kept_runs.add(result.run_dir)
+            if result.is_starved or result.is_unconfirmed:
+                self._kept_runs.add(result.run_dir)
             self._discard_unless_kept(result)
+            if result.is_starved:
+                starved.append(((rechecks, kind), task))
+        return starved
 
     def _add_recheck_result(
         self, recheck: Recheck, kind: Kind, task: Task, result: Result, *, is_trial: bool
@@ -479,10 +493,7 @@ class _NightRunner:
         """Handle a saved failure's first sighting in this nightly run, and save its plan if it is new."""
         finding = recheck.finding
         self._triage.apply_entries(recheck)
-        # Another shard may recheck it. `confirm` reports an open failure only if it was asked to.
-        if finding not in self._night.findings and (
-            finding.state == "back" or not self._context.confirmation
-        ):
+        if finding not in self._night.findings:  # another shard rechecks it, or `confirm` was not asked to
             self._night.findings.append(finding)
         finding.story, finding.story_dir = story_of(result), result.run_dir
         if name := recheck.form_to_replace(task):
@@ -502,7 +513,7 @@ class _NightRunner:
         new_findings = [finding for finding in self._night.findings if finding.state == "new"]
         for recheck in self._rechecks:
             finding = recheck.finding
-            if not any(
+            if self._night.may_mark_fixed and not any(
                 new_finding.suite == finding.suite or new_finding.signature == finding.signature
                 for new_finding in new_findings
             ):
@@ -549,19 +560,19 @@ class _NightRunner:
         seeds go on until the last can just end.
         """
 
-        def until_failure(jobs: Iterator[schedule.Job]) -> Iterator[schedule.Job]:
-            while not self._unexamined and (job := next(jobs, None)):
+        def until_failure(next_job: Callable[[], schedule.Job | None]) -> Iterator[schedule.Job]:
+            while not self._unexamined and (job := next_job()):
                 yield job
 
         for is_parallel, group, ends_s in self._groups(until_s):
             budget = self._context.budget.until(self._context.time_at(1.0) - (until_s - ends_s))
             has_failure = any(one.finding.state in FAILING for one in _unaccepted(self._rechecks))
-            jobs = schedule.fresh_seeds(
+            next_job = schedule.fresh_seeds(
                 group, self._night.seed, ends_s, self._settings.runs_max, self._backlog, budget,
                 uses_rest=not (is_parallel or has_failure),
             )  # fmt: skip
-            for first in jobs:
-                self._search(itertools.chain([first], until_failure(jobs)), is_parallel=is_parallel)
+            while first := next_job():  # the last results of a batch may call for more seeds
+                self._search(itertools.chain([first], until_failure(next_job)), is_parallel=is_parallel)
                 if self._night.has_disagreement:
                     return
                 self._examine()

@@ -37,7 +37,7 @@ def sections(night: Night, *, is_verbose: bool = False) -> Iterator[Section]:
         f'"{key}" in [accept] covered {counted(runs, "run")}'
         for key, runs in sorted(night.accepted_runs.items())
     ]
-    notes += [*night.notes, *night.problems]
+    notes += [*night.notes, *night.starvation_notes(), *night.problems]
     if night.interrupted:
         notes.append("interrupted; these are the results so far")
     if notes:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import datetime as dt
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -281,6 +281,9 @@ class Recheck:
             return True
 
         outcome = trials.outcome_of(result, self.failure)
+        if outcome is Outcome.STARVED:  # it stays missing, so another trial takes its place
+            self._record_useless(kind, result.reason, is_excused=False)
+            return False
         if kind.name == trials.BEST:
             self.misses += 1
             if is_open and not is_trial:
@@ -298,6 +301,9 @@ class Recheck:
             self._record_clean(evidence_kind)
         elif result.is_failure:
             self._record_other_failure(kind, result)
+        elif outcome is Outcome.UNCONFIRMED:
+            self._restart_counts(kind, result.reason, self.failure.by_kind)
+            self._record_useless(kind, result.reason, is_excused=False)
         else:
             why = why_harmless if has_passed else result.reason
             # A fix may leave a saved plan without a verdict, and so may a cut, but the suite must have one.
@@ -328,13 +334,17 @@ class Recheck:
         return is_shrunk and self.failure.check == "linearizable" and self.failure.check in result.broken
 
     def _record_other_failure(self, kind: Kind, result: Result) -> None:
-        failure, why = self.failure, f"the runs failed in a different way: {result.signature}"
-        if self.may_be_same_bug(kind, result) and self.finding.state not in FAILING:
-            self.finding.uncovered[kind.name] = Uncovered(why)
-            self.update_record(
-                by_kind=failure.by_kind | {kind.name: replace(failure.of_kind(kind.name), clean=0)}
-            )
+        why = f"the runs failed in a different way: {result.signature}"
+        if self.may_be_same_bug(kind, result):
+            self._restart_counts(kind, why, [kind.name])
         self._record_useless(kind, why, is_excused=True)
+
+    def _restart_counts(self, kind: Kind, why: str, names: Iterable[str]) -> None:
+        """After a run that may have shown this failure, give up its kind, and forget the passes of the named kinds."""
+        if self.finding.state not in FAILING:
+            counts = {name: replace(self.failure.of_kind(name), clean=0) for name in names}
+            self.finding.uncovered[kind.name] = Uncovered(why)
+            self.update_record(by_kind=self.failure.by_kind | counts)
 
     def _record_useless(self, kind: Kind, why: str, *, is_excused: bool) -> None:
         """Record a run that neither showed the failure nor was clean."""

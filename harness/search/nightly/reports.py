@@ -146,6 +146,8 @@ def markdown(night: Night) -> str:
         lines += [*_fenced([problem]), ""]
     for note in night.notes:
         lines += [note, ""]
+    if starvation_notes := night.starvation_notes():
+        lines += [*_fenced(starvation_notes), ""]
 
     lines += _findings_by_state(night.findings)
     lines += _accept_lines(night.findings)
@@ -486,6 +488,12 @@ def junit(night: Night) -> bytes:
             name = "settings and failures" + (f" ({number})" if number > 1 else "")
             _add_outcome(_add_case(suite, "nightly", name, 0.0), "error", problem, ())
         _set_counts(suite)
+    if starvation_notes := night.starvation_notes():
+        suite = ET.SubElement(root, "testsuite", name="reruns")
+        kind = "error" if night.starvation_gap else "skipped"
+        case = _add_case(suite, "reruns", "starved reruns", 0.0)
+        _add_outcome(case, kind, night.starvation_gap or "some reruns were starved", starvation_notes)
+        _set_counts(suite)
     if night.left_behind:
         ET.SubElement(root[0], "system-out").text = _xml(
             "\n".join(entry.line() for entry in night.left_behind)
@@ -571,6 +579,7 @@ def to_json(night: Night) -> dict[str, Any]:
         "interrupted": night.interrupted,
         "commit": night.commit,
         "problems": night.problems,
+        "starved_runs": night.starved_reruns.to_json(),
         "accepted_runs": dict(sorted(night.accepted_runs.items())),
         "left_behind": msgspec.to_builtins(night.left_behind),
         "findings": [

@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from splitbrain.harness.search.nightly.settings import Suite
 from splitbrain.harness.search.reproduce.trials import SEED_MAX
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.subjects.starved_runs import replacements
 from splitbrain.harness.search.sweep.time_budget import TimeBudget
 from splitbrain.harness.seeds import Streams
 
@@ -45,10 +46,11 @@ def fresh_seeds(
     budget: TimeBudget,
     *,
     uses_rest: bool = False,
-) -> Iterator[Job]:
-    """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
+) -> Callable[[], Job | None]:
+    """Return a function that gives the next task, for the suite that has used the least of its time share.
 
-    A suite gets at most `runs_max`. It cannot pass without a seed, so it gets its first even after `until_s`, and even
+    It gives None while no suite wants one, as after the monotonic time `until_s`. A suite gets at most `runs_max`, and
+    those that replace starved ones. It cannot pass without a seed, so it gets its first even after `until_s`, and even
     while a basic check is missing, or a failure is unfinished. With `uses_rest`, seeds go on while they can end
     within the `budget`.
     """
@@ -63,14 +65,18 @@ def fresh_seeds(
         has_other_work = campaign.missing_checks or campaign.waits_for_failure
         has_time = time.monotonic() < until_s or (uses_rest and budget.fits_when_cut(campaign.suite.config))
         is_over = (not has_time or has_other_work) and not needs_run(campaign)
-        return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
+        if runs_max is not None and runs >= runs_max + replacements(campaign.tally.starved.seeds, runs_max):
+            return False
+        return not is_over and not campaign.is_given_up
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:
         """Return the sort key: suites without a run first, then by the time used per share, then by runs."""
         runs = runs_started[campaign.suite.name]
         return runs > 0, campaign.tally.wall_seconds / campaign.suite.share, runs
 
-    while waiting := list(filter(wants_run, campaigns)):
+    def next_job() -> Job | None:
+        if not (waiting := list(filter(wants_run, campaigns))):
+            return None
         campaign = min(waiting, key=share_used)
         suite = campaign.suite
         runs = runs_started[suite.name]
@@ -82,7 +88,9 @@ def fresh_seeds(
             task, is_required=needs_run(campaign), required_faults=campaign.tally.required_faults
         )
         runs_started[suite.name] += 1
-        yield campaign, task
+        return campaign, task
+
+    return next_job
 
 
 def _first_task(suite: Suite) -> Task:
@@ -144,7 +152,8 @@ def basic_checks(
     queues = [checks_of(campaign, seed, backlog) for campaign in campaigns]
     for turn, tasks in enumerate(itertools.zip_longest(*queues)):
         for campaign, task in zip(campaigns, tasks, strict=True):
-            is_first = turn == 0 and not (campaign.tally.checklist.results or campaign.tally.unreached)
+            tally = campaign.tally
+            is_first = turn == 0 and not (tally.checklist.results or tally.unreached or tally.starved.runs)
             if task is None or campaign.is_given_up or not (is_first or time.monotonic() < until_s):
                 continue
             if task.basic_check in campaign.new_checks:

@@ -29,6 +29,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.unknown import STARVED
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import availability
@@ -46,6 +47,7 @@ from splitbrain.harness.search.shrink import cut
 from splitbrain.harness.search.subjects import run_task, single_run
 from splitbrain.harness.search.subjects.base import CRASH_SIGNATURE, Result, Task
 from splitbrain.harness.search.subjects.cluster import summarize
+from splitbrain.harness.search.subjects.starved_runs import StarvedRuns, replacements
 from splitbrain.harness.seeds import Streams, below
 from splitbrain.harness.store import files, links, store
 from splitbrain.harness.store.performed import performed
@@ -75,7 +77,9 @@ class Replay:
         form: that of a saved failure which the first try runs.
         cut: the cut of that run, if the replay uses it.
         saved: the failure to look for; with None any failure counts.
-        tries_max: the requested number of tries, or else the default for this source.
+        tries_max: the requested number of tries, or else the default for this source; plus those that replace starved
+            ones.
+        starved: the tries that the machine has starved.
         tries: how many tries were made.
         reproduced: how many of them showed the failure.
         notes: remarks for the user.
@@ -175,6 +179,8 @@ class Replay:
             self.tries_max = TRIES_REAL
 
         self.tries = self.reproduced = self.clean = self._unknown_in_a_row = 0
+        self.starved = StarvedRuns()
+        self._tries_wanted = self.tries_max
         self._shown: tuple[Outcome, Execution] | None = None
         self._has_failed_first = self._was_stopped_by_user = self.is_interrupted = False
 
@@ -190,7 +196,7 @@ class Replay:
         while self._wants_try(self.tries + 1):
             if reruns is not None and self.tries:
                 yield from self._side_by_side(reruns)
-                return
+                continue  # the last ones may have been starved
             self.tries += 1
             yield self._counted(*self._try(execute))
 
@@ -203,7 +209,11 @@ class Replay:
         self.clean += outcome is Outcome.PASSED
         self.reproduced += outcome is Outcome.REPRODUCED
         self._has_failed_first |= self.reproduced == self.tries
-        self._unknown_in_a_row = self._unknown_in_a_row + 1 if outcome is Outcome.UNDECIDED else 0
+        has_no_verdict = outcome in (Outcome.STARVED, Outcome.UNDECIDED, Outcome.UNCONFIRMED)
+        self._unknown_in_a_row = self._unknown_in_a_row + 1 if has_no_verdict else 0
+        if outcome is Outcome.STARVED:
+            self.starved.add(result, f"try {self.tries}")
+            self.tries_max = self._tries_wanted + replacements(len(self.starved.runs), self._tries_wanted)
         return result
 
     def _side_by_side(
@@ -289,7 +299,7 @@ class Replay:
         return Outcome.UNDECIDED
 
     def _keep(self, rank: Outcome, execution: Execution) -> None:
-        """Let `shown` be the more relevant of this run and the previous `shown`; delete the other unless it failed."""
+        """Let `shown` be the more relevant of this run and the previous `shown`; delete the other if it may go."""
         if self._shown is None:
             self._shown = rank, execution
             return
@@ -300,7 +310,7 @@ class Replay:
             self._shown = rank, execution
         else:
             other_rank, other = rank, execution
-        if other_rank < Outcome.OTHER_FAILURE:
+        if other_rank in (Outcome.PASSED, Outcome.UNDECIDED):
             store.discard(other.run_dir)
             store.link_newest(other.run_dir.parent, self.shown.run_dir.name)
 
@@ -312,11 +322,11 @@ class Replay:
 
     @property
     def valid(self) -> Valid:
-        """The verdict of the replay, which is that of `shown` with three exceptions.
+        """The verdict of the replay, which is that of `shown` with these exceptions.
 
         Too few tries on the virtual cluster make a pass unknown, and so do too many that could not have shown the
-        failure. A shrunk plan from the corpus is often too small for every check to reach a verdict, so it is valid if
-        the check that had failed passes in most tries.
+        failure, or were starved. A shrunk plan from the corpus is often too small for every check to reach a verdict,
+        so it is valid if the check that had failed passes in most tries, and no try shows any failure.
         """
         verdict = self.shown.results.verdict
         if self._needs_more_tries and verdict != "invalid":
@@ -329,9 +339,38 @@ class Replay:
         return "valid" if verdict == "unknown" and may_be_small and self._is_clean else verdict
 
     @property
+    def _has_failed(self) -> bool:
+        return self._shown is not None and self._shown[0] > Outcome.UNDECIDED
+
+    @property
     def _is_clean(self) -> bool:
-        has_failed = self._shown is not None and self._shown[0] > Outcome.UNDECIDED
-        return not has_failed and not self.is_interrupted and 2 * self.clean > self.tries
+        if self._has_failed or self.is_interrupted or self._starvation_gap:
+            return False
+        return 2 * self.clean > self._unstarved_tries
+
+    @property
+    def _unstarved_tries(self) -> int:
+        return self.tries - len(self.starved.runs)
+
+    @property
+    def _starvation_gap(self) -> str:
+        return self.starved.gap(self._unstarved_tries)
+
+    @property
+    def code(self) -> str:
+        """Why the replay is unknown (`checkers.verdict.unknown`); "" if it has another verdict."""
+        if self.valid != "unknown":
+            return ""
+        if self._starvation_gap and not (self.is_interrupted or self._has_failed):
+            return STARVED
+        return (
+            self.shown.results.code or "too-few-tries"
+        )  # if that run has a verdict, only more tries are missing
+
+    def starvation_notes(self) -> list[str]:
+        """Name the starved tries, and say so if they rule out a pass."""
+        gap = self._starvation_gap if self.valid == "unknown" else ""
+        return [*self.starved.notes(), f"note: {gap}"] if gap else self.starved.notes()
 
     @property
     def _needs_more_tries(self) -> bool:

@@ -149,16 +149,22 @@ def is_parallel(config: Config) -> bool:
 class Outcome(enum.IntEnum):
     """The results of a rerun, in the order of relevance."""
 
-    PASSED = 0
-    UNDECIDED = 1
-    OTHER_FAILURE = 2
-    REPRODUCED = 3
+    STARVED = enum.auto()
+    PASSED = enum.auto()
+    UNDECIDED = enum.auto()
+    UNCONFIRMED = enum.auto()
+    OTHER_FAILURE = enum.auto()
+    REPRODUCED = enum.auto()
 
 
 def outcome_of(result: Result, wanted: FailureRecord | None) -> Outcome:
     """Judge a rerun. Without a wanted failure, any failure counts."""
     if result.is_failure:
         return Outcome.REPRODUCED if wanted is None or wanted.signature_in(result) else Outcome.OTHER_FAILURE
+    if result.is_unconfirmed:
+        return Outcome.UNCONFIRMED
+    if result.is_starved:
+        return Outcome.STARVED
     return Outcome.PASSED if is_clean(result, wanted.check if wanted else "") else Outcome.UNDECIDED
 
 
@@ -449,7 +455,7 @@ def is_clean(result: Result, check: str) -> bool:
         return result.valid == "valid"
     has_input = check_kind(check).needs_no_clients or result.answered > 0
     return (
-        not result.broken
+        not (result.broken or result.must_be_kept)
         and result.checks.get(check) == result.checks.get("harness") == "valid"
         and has_input
     )

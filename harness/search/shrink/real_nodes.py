@@ -4,6 +4,7 @@ A run takes as long as its plan and differs each time, so there are dozens of at
 candidate that passes may only have been lucky. The search therefore has rounds. In each one every candidate runs once,
 the most aggressive first; the next round gives those that passed another try. A failing run is itself the result, so it
 never has to be reproduced. It stays in the store (the directory of runs), and the search deletes its other runs.
+On real time it also keeps the first run with each other failure, which no rerun could bring back.
 
 Operations and faults keep their distances in time, since the bug may depend on them. Final reads are those that run
 after the load has ended. The same passes serve the virtual cluster, which runs real servers on simulated time;
@@ -115,6 +116,9 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         directory: the store.
         tries: the number of rounds.
         reruns: runs the candidates of one step side by side; without it, they run one after another.
+
+    Attributes:
+        other_runs: the runs that were kept for a failure which the original does not have.
     """
 
     best_run: FailingRun
@@ -132,6 +136,8 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     ) -> None:
         super().__init__(plan, budget, report)
         self.best_run = original
+        self.other_runs: list[Execution] = []
+        self._seen_failures = [original.violation, *((original.results and original.results.failures) or ())]
         self._origin = plan
         check = original.violation.what  # the name of the model or checker that was violated
         # A checker that cannot judge a prefix of a history would report lost writes if the final reads were removed.
@@ -152,7 +158,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         return self._failing(candidate, stored_rerun(candidate, self._directory))
 
     def _failing(self, candidate: Plan, execution: Execution) -> FailingRun | None:
-        """Return a stored run if it has the violation, and else remove it."""
+        """Return a stored run if it has the violation, and else dispose of it."""
         results, run_dir, role = execution.results, execution.run_dir, self.best_run.role
         self._run_s = results.wall_seconds
         if results.valid is not True:
@@ -161,15 +167,25 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             if run := FailingRun.find(candidate, ops, results, like, run_dir=run_dir, role=role):
                 positions = read_performance(run_dir).positions
                 return FailingRun(ops, results, run.violation, execution, positions, role)
-        store.discard(run_dir)
+        self._dispose(execution)
         return None
+
+    def _dispose(self, execution: Execution) -> None:
+        """Remove a run that the search does not need, unless it is the only evidence of a failure."""
+        failures = execution.results.failures or ()
+        new = [failure for failure in failures if not any(map(failure.is_like, self._seen_failures))]
+        if new and execution.plan.config.repeatability == "statistical":
+            self._seen_failures += new
+            self.other_runs.append(execution)
+        else:
+            store.discard(execution.run_dir)
 
     def record(self, candidate: Plan, run: FailingRun | None) -> None:
         """Count an attempt. A failing run replaces the best one in the store."""
         replaced = self.best_run.execution if run is not None else None
         super().record(candidate, run)
         if replaced is not None:
-            store.discard(replaced.run_dir)
+            self._dispose(replaced)
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, and return whether it reproduced the failure."""
@@ -194,7 +210,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         for number, execution in self._reruns(plans(), self._directory):
             position, plan = started[number]
             if first is not None and first < position:
-                store.discard(execution.run_dir)
+                self._dispose(execution)
                 continue
             run = self._failing(plan, execution)
             self.record(plan, run)

@@ -5,6 +5,7 @@
     cluster        a workload on a cluster of any kind; the subjects of async tests are in `harness.addons.asyncio`
     shrinking      shrinks a cluster's failure, and builds its timeline
     environment    the versions on which a repeatable run depends
+    starved_runs   what the runs that the machine has starved mean for a verdict
     stored_failures  reports a failure whose worker is stopped before its task ends
     settings       resolves settings: flags override the file, then the test's decorator, then the defaults;
                    and `Setup`, through which an optional part adds a kind of subject

@@ -4,6 +4,13 @@ A campaign runs many seeds. It sends a `Task` for each to a worker process and r
 data. A plan is the list of operations and faults that is drawn at random from a seed. A scenario is a user's asyncio
 test that starts its own nodes. A signature identifies a kind of failure (`harness.run.checks.signature`). Each check of
 a run is valid, invalid or unknown; the one named "harness" reports crashed nodes.
+
+A run on real time does not repeat, so no other run can refute what it has shown. Every command asks its `Result`:
+
+    the run                                  property         kept   the command
+    is invalid, or a node crashed            is_failure       yes    cannot pass, unless `[accept]` covers each bug
+    shows a failure that is not confirmed    is_unconfirmed   yes    cannot pass
+    was starved, and shows nothing else      is_starved       yes    does not count it; see `starved_runs`
 """
 
 from __future__ import annotations
@@ -16,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import msgspec
 
 from splitbrain.checkers.validity import Validity
+from splitbrain.checkers.verdict.unknown import STARVED, UNCONFIRMED
 from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.masking import mask
@@ -52,7 +60,7 @@ DISAGREEMENT = "internal error: the checkers disagree"
 #: The prefix of the signature of a run in which a node crashed.
 CRASH_SIGNATURE = "harness: crash: "
 #: The reasons for a missing verdict that no such failure explains.
-_UNCHECKED = frozenset({"over-budget", "checker-error", "ambiguous-history", "unsuitable-check"})
+_UNCHECKED = frozenset({"over-budget", "checker-error", "ambiguous-history", "unsuitable-check", STARVED})
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -280,11 +288,33 @@ class Result(msgspec.Struct, frozen=True):
         return self.valid == "invalid" or CRASH in self.broken
 
     @property
+    def is_unconfirmed(self) -> bool:
+        """Whether the run is unknown because it shows a failure that could not be confirmed."""
+        return self.code in UNCONFIRMED
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether the run is unknown only because the machine gave it too little CPU time."""
+        return self.code == STARVED
+
+    @property
+    def must_be_kept(self) -> bool:
+        """Whether no passing run may take its place in the store or in the summary."""
+        return self.is_failure or self.is_unconfirmed or self.is_starved
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether it is among the runs that give a campaign its verdict."""
+        return self.is_failure or not (self.is_unreached or self.is_starved)
+
+    @property
     def is_thin(self) -> bool:
         """Whether the run is unknown only because it tested too little.
 
         Some kind of operation never succeeded (the check "stats"), or there was an outage ("availability").
         """
+        if self.is_starved:
+            return False
         not_valid = {name for name, valid in self.checks.items() if valid != "valid"}
         return self.valid == "unknown" and bool(not_valid) and not_valid <= {"stats", "availability"}
 
@@ -325,6 +355,7 @@ class Reduction(NamedTuple):
         search: the statistics of the search. Its `cases` are empty if real nodes did not fail again.
         execution: on real nodes, the stored run in which the plan failed.
         failure: for a workload, the failure that the search has kept.
+        other_runs: on real time, the first stored run with each failure that the original did not have.
     """
 
     plan: Plan
@@ -332,6 +363,7 @@ class Reduction(NamedTuple):
     search: Shrunk[Any, Any]
     execution: Execution | None = None
     failure: Failure | None = None
+    other_runs: Sequence[Execution] = ()
 
     @property
     def is_interrupted(self) -> bool:

@@ -192,7 +192,7 @@ class ClusterSubject:
             result = _result_of_task(execution, task)
             proof_plans = _proofs_of(execution, task) if task.may_pass(result) else {}
             is_unexplained = result.valid == "unknown" and not result.is_unreached
-            if task.keep and (result.is_failure or is_unexplained):
+            if (task.keep and (result.must_be_kept or is_unexplained)) or _is_only_evidence(result, task):
                 self._keep(plan, execution, task, result)
             else:
                 store.discard(run_dir)
@@ -228,20 +228,27 @@ class ClusterSubject:
         for kind, plan in plans.items():
             proof = self._run_stored(plan, replace(task, plan=plan, deadline=None, may_prove=False))
             shows_new_bug = proof.is_failure and not task.may_accept_bugs_of(proof)
-            shows_first_bug = proof.is_failure and not kept.is_failure
+            is_first_to_keep = proof.must_be_kept and not kept.is_failure
             dropped = proof
-            if shows_new_bug or shows_first_bug:
+            if shows_new_bug or is_first_to_keep:
                 kept, dropped = proof, kept
             if dropped.run_dir:
                 store.discard(Path(dropped.run_dir))
             if shows_new_bug:
                 break
-            harmless[kind.value] = 1
+            if not (proof.is_starved or proof.is_unconfirmed):
+                harmless[kind.value] = 1
             if not proof.is_failure:
                 break
         proofs_s = round(time.monotonic() - started_s, 3)
         figures = replace(result.exercise, proofs_s=proofs_s, harmless_proofs=harmless)
         return replace(kept, exercise=figures, cut=result.cut)
+
+
+def _is_only_evidence(result: Result, task: Task) -> bool:
+    """Whether a seed on real time has found a new bug. Its run stays even beyond the limit on stored runs."""
+    is_real_time_seed = task.plan is None and task.config.repeatability == "statistical"
+    return is_real_time_seed and result.is_failure and not task.knows_bugs_of(result)
 
 
 def _result_of_task(execution: Execution, task: Task) -> Result:
@@ -333,6 +340,9 @@ def _when_cut(plan: Plan) -> str:
 
 def _is_unreached(result: Result, task: Task) -> bool:
     """Whether the deadline came too early for a verdict, for the given length, or for a basic check's situation."""
+    rest = result.excused() if result.is_failure else result
+    if rest.valid == "unknown" and rest.checks.get(BUDGET_CHECK) == "valid":
+        return False  # more time would not have removed the reason
     if task.has_given_length or result.checks.get(BUDGET_CHECK) == "unknown":
         return True
     if task.basic_check and result.exercise and task.may_pass(result):

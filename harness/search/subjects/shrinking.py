@@ -192,12 +192,12 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
         store.link_newest(stored.store, newest.name if newest.parent == stored.store else None)
     run = shrinker.best_run
     if run.execution is None:  # no candidate reproduced the failure
-        return Reduction(plan, "", shrunk)
+        return Reduction(plan, "", shrunk, other_runs=shrinker.other_runs)
     execution = run.execution
     if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
         execution = exactness.check(execution)
     story = stored_timeline(execution, run.violation)
-    return Reduction(shrunk.case, story, shrunk, execution, run.violation)
+    return Reduction(shrunk.case, story, shrunk, execution, run.violation, shrinker.other_runs)
 
 
 def _after_replay(
@@ -229,4 +229,6 @@ def _in_temporary_store(plan: Plan, seconds: float | None, wanted: Signature | N
             StoredRun(execution.run_dir, execution.run_dir.parent, 1, lambda _step: None),
             wanted,
         )
-    return reduction._replace(execution=None) if reduction is not None and reduction.search.cases else None
+    if reduction is None or not reduction.search.cases:
+        return None
+    return reduction._replace(execution=None, other_runs=())

@@ -48,11 +48,13 @@ class Checklist:
     Attributes:
         results: by the name of the check.
         unreached: those that the budget has ended too early for a result.
+        starved: those of which a run was starved. They stay open.
     """
 
     def __init__(self) -> None:
         self.results: dict[str, Result] = {}
         self.unreached: set[str] = set()
+        self.starved: set[str] = set()
         self._why_skipped: dict[str, Obstacle | None] = {}
         self._lengths_s: dict[str, float] = {}  # of the load of each check that can run
 
@@ -107,6 +109,8 @@ class Checklist:
             return Entry(name, check_kind(name).title, "", "failed", crash.reason, crash.run_dir)
         check, result = ROWS[name], self.results.get(name)
         about = (name, check.title, check.rule)
+        if result is None and name in self.starved:
+            return Entry(*about, "not reached", "its run was starved")
         if result is None and name in self.unreached:
             return Entry(*about, "not reached", "the budget ended first")
         if result is None:

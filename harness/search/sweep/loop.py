@@ -23,6 +23,7 @@ from splitbrain.harness.definition.config.situations import OPENING_CHECKS, OPEN
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Task, error_result
+from splitbrain.harness.search.subjects.starved_runs import StarvedRun, replacements
 from splitbrain.harness.search.subjects.stored_failures import StoredFailures
 from splitbrain.harness.search.sweep.proof_budget import ProofBudget
 from splitbrain.harness.search.sweep.tally import GIVEN_UP_AFTER, Tally
@@ -77,6 +78,8 @@ class Campaign:
     counted: Callable[[Result], Result] = lambda result: result
     tally: Tally = field(init=False)
     _budget: TimeBudget = field(init=False)
+    _highest_seed: int = field(init=False, default=0)
+    _earlier_starved: dict[tuple[str, int], StarvedRun] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:
         self._budget = TimeBudget(time.monotonic() + self.until_s if self.until_s else math.inf)
@@ -98,22 +101,57 @@ class Campaign:
         on_stored: OnStored = lambda _result: None,
         keeps: Callable[[Result], bool] = lambda _result: True,
     ) -> Generator[Result, None, None]:
-        """Run the remaining basic checks, or only one, and the seeds. Count and yield the results that it `keeps`."""
-        checks = [
-            task for task in self.tally.checklist.open(self.task) if only_check in ("", task.basic_check)
-        ]
-        tasks = self._budget.timed(self._tasks(checks, seeds))
-        with contextlib.closing(
-            run_tasks(tasks, workers, work=work, idle=idle, on_stored=on_stored)
-        ) as results:
-            for result in results:
-                self._budget.observe(result)
-                if keeps(result):
-                    yield self.add(result)
+        """Run the remaining basic checks, or only one, and the seeds. Count and yield the results that it `keeps`.
+
+        While there is time, a starved check runs once more, and a new seed takes the place of a starved one.
+        """
+        wanted = starved = replaced = 0
+
+        def wanted_seeds() -> Iterator[int]:
+            nonlocal wanted
+            for seed in seeds:
+                wanted += 1
+                yield seed
+
+        def results_of(tasks: Iterator[Task]) -> Iterator[Result]:
+            nonlocal starved
+            results = run_tasks(self._budget.timed(tasks), workers, work=work, idle=idle, on_stored=on_stored)
+            with contextlib.closing(results):
+                for result in results:
+                    self._budget.observe(result)
+                    if keeps(result):
+                        starved += self.counted(result).is_starved and not result.basic_check
+                        yield self.add(result)
+
+        checklist = self.tally.checklist
+        checks = [task for task in checklist.open(self.task) if only_check in ("", task.basic_check)]
+        yield from results_of(self._tasks(checks, wanted_seeds()))
+        if self.is_single_run or only_check:
+            return
+        if checks := [
+            task for task in checks if task.basic_check in checklist.starved - checklist.results.keys()
+        ]:
+            yield from results_of(self._tasks(checks, ()))
+        while missing := replacements(starved, wanted) - replaced:
+            replaced += missing
+            new_seeds = range(self._highest_seed + 1, self._highest_seed + 1 + missing)
+            yield from results_of(self._seed_tasks(new_seeds, needs_first=False))
+
+    def resume(self, results: Sequence[Result]) -> None:
+        """Count the results of an earlier command. A starved one stands only until its run has been made again."""
+        for result in sorted(results, key=lambda result: not self.counted(result).is_starved):
+            self.add(result)
+            if self.counted(result).is_starved:
+                self._earlier_starved[result.basic_check, result.seed] = self.tally.starved.runs[-1]
 
     def add(self, result: Result) -> Result:
         """Count a result, and return it."""
-        self.tally.add(self.counted(result))
+        counted = self.counted(result)
+        if counted.is_counted or counted.is_starved:
+            if earlier := self._earlier_starved.pop((result.basic_check, result.seed), None):
+                self.tally.starved.runs.remove(earlier)
+        self._highest_seed = max(self._highest_seed, result.seed)
+        self.tally.add(counted)
         return result
 
     @property
@@ -139,9 +177,9 @@ class Campaign:
         yield from timely_checks
         yield from timely_seeds
 
-    def _seed_tasks(self, seeds: Iterable[int]) -> Iterator[Task]:
+    def _seed_tasks(self, seeds: Iterable[int], *, needs_first: bool = True) -> Iterator[Task]:
         for number, seed in enumerate(seeds):
-            is_first = number == 0 and self.until_s != 0
+            is_first = needs_first and number == 0 and self.until_s != 0
             if self._is_stopped:
                 return
             # A resumed sweep first tries again.

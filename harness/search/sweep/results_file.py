@@ -2,7 +2,8 @@
 
 Each line is written with a single system call, so it survives if the process is killed later. The header holds the
 configuration and the seeds, so a sweep can resume from this file alone. A torn last line is dropped on resuming, and
-its seed is run again. A basic check has a line only if it rules out a pass; the header holds the others.
+its seed is run again. So is a starved run, which may therefore have several lines. A basic check has a line only if it
+rules out a pass or was starved; the header holds the others.
 
 A *sweep* runs one configuration under many seeds. A seed *draws* a setting if it chooses its value at random.
 """

@@ -1,4 +1,4 @@
-"""Lets runs on real time share the machine, as far as that changes no verdict.
+"""Lets runs on real time share the machine, as far as it has room.
 
 Rules
     1. The first run of a system has the machine to itself. Its median use of CPU and its peak use of memory give the
@@ -6,9 +6,8 @@ Rules
        differ in their load. A run takes 1 / width of the machine. To start and to remove nodes takes more, so a run
        joins others only once the machine has been calm for `CALM_S`.
     2. Only runs that have their own nodes, addresses and data are shared (`clusters.registry.can_share`).
-    3. The machine is *late* if it has had no idle time for `LATE_S` on end. A run that met this beside others, and
-       shows only what lateness can cause (`CheckKind.depends_on_speed`), is repeated alone, and its width is halved.
-       Any other result counts at once.
+    3. If a run was starved beside others (`harness.run.checks.starvation`), its width is halved. Each result is passed
+       on as it is, and no run is repeated here.
 """
 
 from __future__ import annotations
@@ -31,6 +30,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters import registry
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.harness.process import machine_load
@@ -43,13 +43,10 @@ from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.cluster import summarize
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.sweep import pool, positions
-from splitbrain.harness.store import store
-from splitbrain.harness.store.check_kinds import check_kind
 
 WIDTH_MAX = 8  # without --jobs; Docker starts and removes containers one after another
 CPU_SHARE, MEMORY_SHARE = 0.9, 0.5  # of the machine, for all runs together
 CALM_SHARE, CALM_S = 0.7, 2.0  # the use of the cores, and the time since it was higher or a run has started
-BUSY_SHARE, LATE_S = 0.95, 5.0  # half of the shortest stall that fails a run
 SAMPLE_S = 0.4
 COUNTS_KEPT = 200  # of the runs in flight, which are counted about twice a second
 
@@ -66,7 +63,6 @@ class _Run:
     cores: list[float] = field(default_factory=list)  # in use at each sample
     free_bytes_min: float = math.inf
     is_shared: bool = False
-    is_late: bool = False
 
 
 class Sharing:
@@ -78,9 +74,7 @@ class Sharing:
         self._too_heavy: set[object] = set()  # the systems of which each measured run had to be alone
         self._running: dict[int, _Run] = {}
         self._counts_in_flight: deque[int] = deque([1], maxlen=COUNTS_KEPT)
-        self._repeats: deque[Task] = deque()
         self._load: Load | None = None
-        self._busy_s = 0.0  # for how long the machine has had no idle time
         self._calm_since_s = 0.0
 
     @property
@@ -162,7 +156,6 @@ class Sharing:
             idle()
 
         self._running.clear()
-        self._repeats.clear()
         results = pool.local_workers(self._jobs or WIDTH_MAX, queued=0).results(
             self._admitted(iter(tasks)),
             work=functools.partial(_numbered, work),
@@ -173,29 +166,23 @@ class Sharing:
             for number, outcome in results:
                 self._sample()
                 run = self._running.pop(number)
-                if self._counts(run, result_of(outcome)):
-                    yield run.task, outcome
+                self._learn(run, result_of(outcome))
+                yield run.task, outcome
 
     def _admitted(self, tasks: Iterator[Task]) -> Iterator[tuple[int, Task] | pool.Later]:
         """Yield each task once there is room for it. It is drawn as late as possible, since it has a deadline."""
         width = 1
         for number in itertools.count():
-            while not self._has_room(1 if self._repeats else width):
+            while not self._has_room(width):
                 yield pool.LATER
-            if self._repeats:
-                task, width = self._repeats.popleft(), 1
-            elif (drawn := next(tasks, None)) is not None:
-                task, width, drawn_s = drawn, self.width(drawn.config), time.monotonic()
-                while not self._has_room(width):
-                    yield pool.LATER
-                if task.deadline is not None:
-                    left_s = max(0.0, task.deadline.seconds - (time.monotonic() - drawn_s))
-                    task = replace(task, deadline=task.deadline._replace(seconds=left_s))
-            elif self._running:  # one of them may have to be repeated
-                yield pool.LATER
-                continue
-            else:
+            if (task := next(tasks, None)) is None:
                 return
+            width, drawn_s = self.width(task.config), time.monotonic()
+            while not self._has_room(width):
+                yield pool.LATER
+            if task.deadline is not None:
+                left_s = max(0.0, task.deadline.seconds - (time.monotonic() - drawn_s))
+                task = replace(task, deadline=task.deadline._replace(seconds=left_s))
             self._running[number] = _Run(task, width, machine_load.sample())
             self._calm_since_s = time.monotonic()
             for run in self._running.values():
@@ -218,16 +205,14 @@ class Sharing:
         seconds = now.at_s - before.at_s
         cores, waiting = (now.busy_s - before.busy_s) / seconds, (now.waiting_s - before.waiting_s) / seconds
         share = (cores + waiting) / machine_load.cores()
-        self._busy_s = self._busy_s + seconds if share >= BUSY_SHARE else 0.0
         if share >= CALM_SHARE:
             self._calm_since_s = now.at_s
         for run in self._running.values():
             run.cores.append(cores)
             run.free_bytes_min = min(run.free_bytes_min, now.free_bytes)
-            run.is_late |= run.first is not None and min(self._busy_s, now.at_s - run.first.at_s) >= LATE_S
 
-    def _counts(self, run: _Run, result: Result) -> bool:
-        """Learn from a finished run, and return whether its result counts."""
+    def _learn(self, run: _Run, result: Result) -> None:
+        """Adjust the width of a finished run's system."""
         config = run.task.config
         system = _system(config)
         if result.ops and (system not in self._widths or system in self._too_heavy):
@@ -236,19 +221,12 @@ class Sharing:
                 self._too_heavy.add(system)
             else:
                 self._too_heavy.discard(system)
-        if not (run.is_shared and run.is_late and may_be_due_to_lateness(result)):
-            return True
-        if self._widths[system] == run.width:  # else another run has halved it
+        # Another run may have halved the width already.
+        if result.is_starved and run.is_shared and self._widths.get(system) == run.width > 1:
             self._widths[system] = width = run.width // 2
             self._say(
-                f"the machine was overloaded, so {config.system} now has {counted(width, 'run')} at a time"
+                f"a run was starved, so {short(config.system)} now has {counted(width, 'run')} at a time"
             )
-        name = f"the check {result.basic_check}" if result.basic_check else f"seed {result.seed}"
-        self._say(f"{name} was run again alone, since the overload may explain this: {result.reason}")
-        if result.run_dir is not None:
-            store.discard(Path(result.run_dir))
-        self._repeats.append(run.task)
-        return False
 
     def _measured_width(self, run: _Run) -> int:
         first, config = run.first, run.task.config
@@ -264,12 +242,6 @@ class Sharing:
                 f"of {machine_load.cores():g} cores and {used_bytes / 1e6:.0f} MB; --jobs sets the number"
             )
         return width
-
-
-def may_be_due_to_lateness(result: Result) -> bool:
-    """Whether a run is not valid only for a stall, a slow recovery or too few operations."""
-    names = {*result.broken, *(name for name, valid in result.checks.items() if valid != "valid")}
-    return bool(names) and all(check_kind(name).depends_on_speed for name in names)
 
 
 def _numbered(work: Callable[[Task], R], job: tuple[int, Task]) -> tuple[int, R]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import msgspec
@@ -13,6 +13,7 @@ from splitbrain.harness.errors import JSON_VALID, Valid
 from splitbrain.harness.rows import Line, Row, notes_last
 from splitbrain.harness.run.checks import gaps, reach
 from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.search.subjects.starved_runs import StarvedRuns
 from splitbrain.harness.search.sweep.checklist import Checklist
 
 
@@ -53,6 +54,7 @@ class Summary:
     exercise: Exercise
     server_versions: Sequence[str]
     cut_runs: Sequence[CutRun] = ()
+    starved: StarvedRuns = field(default_factory=StarvedRuns)
     checker_error: Sequence[str] = ()
 
     def lines(self, *, is_verbose: bool = False) -> list[str]:
@@ -65,7 +67,7 @@ class Summary:
             return [*self.details()]
         hints = [f"note: {hint}" for hint in self.exercise.hints]
         if self.valid == "invalid":  # the gaps matter only once the failure is fixed
-            return [*self.checklist.overview(), *hints, *self.checker_error]
+            return [*self.checklist.overview(), *hints, *self.starved.notes(), *self.checker_error]
         listed = gaps.gaps_of(self.exercise, is_campaign=True) if self.exercise.profile else []
         untested = reach.untested_lines(listed, "--verbose")
         totals = Row("tested", f"{counted(self.ops, 'operation')} under {counted(self.faults, 'fault')}")
@@ -101,6 +103,7 @@ class Summary:
             *(self.exercise.busy_machine_notes() if self.valid == "unknown" else ()),
             *(f"note: in one run, and perhaps more: {caveat}" for caveat in self.exercise.caveats),
             *(f"note: {run}" for run in self.cut_runs),
+            *self.starved.notes(),
             *(f"note: {limit}" for limit in self.exercise.disk_limits),
             *(f"warning: {warning}" for warning in self.warnings),
             *self.checker_error,
@@ -115,6 +118,7 @@ class Summary:
             "basic_checks": self.checklist.to_json(),
             "untested": list(self.untested),
             "cut_runs": [run._asdict() for run in self.cut_runs],
+            "starved_runs": self.starved.to_json(),
             "warnings": list(self.warnings),
             "exercised": msgspec.to_builtins(self.exercise),
             "reach": reach.to_json(self.exercise, is_campaign=True),

@@ -6,6 +6,7 @@ unknown if
     - a seed is unknown. *Thin* seeds (`Result.is_thin`), in which too few operations succeeded, count only if they are
       the majority;
     - a basic check is unknown, and not thin;
+    - more than a tenth of the runs were starved. Those count neither as seeds nor as basic checks;
     - no seed ran, or it was interrupted or given up (`Tally.give_up_if_futile`);
     - a kind of client request never succeeded, although others did at the same times;
     - a required kind of fault took effect in no seed (`harness.definition.config.requirements`);
@@ -24,13 +25,14 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
+from splitbrain.checkers.verdict.unknown import INCONCLUSIVE, STARVED
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
 from splitbrain.harness.run.checks.exercise import Exercise, describe_silent
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result
+from splitbrain.harness.search.subjects.starved_runs import StarvedRuns
 from splitbrain.harness.search.sweep.checklist import Checklist
 from splitbrain.harness.search.sweep.site_coverage import SiteCoverage
 from splitbrain.harness.search.sweep.summary import CutRun, Summary
@@ -78,6 +80,7 @@ class Tally:
         thin: how many of the unknown seeds are thin.
         unreached: how many runs the budget has ended too early to count.
         cut_runs: all runs that the budget has ended early, whether they count or not.
+        starved: the runs that the machine has starved.
         stored: how many results have a run directory.
         without_faults: the number of seeds in which no fault was injected.
         effects: for each kind of fault, "" if it took effect in some seed, else the reason why it did not.
@@ -102,6 +105,7 @@ class Tally:
     thin: int = 0
     unreached: int = 0
     cut_runs: list[CutRun] = field(default_factory=list)
+    starved: StarvedRuns = field(default_factory=StarvedRuns)
     stored: int = 0
     ops: int = 0
     faults: int = 0
@@ -135,10 +139,15 @@ class Tally:
         """Count a result."""
         self.wall_seconds += result.wall_seconds
         self.checker_error = self.checker_error or result.checker_error
-        is_counted = result.is_failure or not result.is_unreached
+        if result.is_starved:
+            self.starved.add(result)
+            self.stored += result.run_dir is not None
+            if result.basic_check:
+                self.checklist.starved.add(result.basic_check)
+            return
         if result.cut:
-            self.cut_runs.append(CutRun(result.seed, result.basic_check, result.cut, is_counted))
-        if not is_counted:
+            self.cut_runs.append(CutRun(result.seed, result.basic_check, result.cut, result.is_counted))
+        if not result.is_counted:
             self.checklist.unreached.add(result.basic_check)
             self.unreached += 1
             return
@@ -253,8 +262,10 @@ class Tally:
         if self.checker_error:  # the other gaps follow from this one
             yield "checker-error", "stopped at once, because of the error in your checker or model"
             return
+        if gap := self.starved.gap(self.seeds + len(self.checklist.results)):
+            yield STARVED, gap
         if not self.seeds:
-            yield "no-seeds", "no seed ran"
+            yield "no-seeds", "no seed counts" if self.starved.seeds else "no seed ran"
             return
         for message in self.exercise.broken_requests().values():
             yield "no-success", message
@@ -300,6 +311,7 @@ class Tally:
             warnings=(*self.warnings, describe_silent(silent)) if silent else self.warnings,
             checker_error=self.checker_error,
             cut_runs=self.cut_runs,
+            starved=self.starved,
             checklist=self.checklist,
             exercise=self.exercise,
             server_versions=self.server_versions,

@@ -683,3 +683,75 @@ def test_no_try_without_faults_begins_after_the_time_of_accepted_failures(projec
     project._spend = lambda seconds, spend=project._spend: spend(max(13, seconds))
     assert project.night(budget=budget).valid == "valid"
     assert any(task.plan and not task.plan.faults for task in project.tasks) is is_tried
+
+
+def with_liveness(project, code, runs):
+    """Make the liveness check of these runs of each command unknown. The first run has the number 1."""
+    run = project._run
+
+    def run_with_check(task):
+        is_hit = len(project.tasks) + 1 in runs
+        project.other_checks = [Check("liveness", "unknown", ("a stall",), code=code)] if is_hit else []
+        return replace(run(task), answered=1)
+
+    project._run = run_with_check
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("runs", "verdict"), [(9, "valid"), (8, "unknown")])
+def test_a_starved_seed_is_replaced_and_named_in_each_report(project, runs, verdict):
+    project.cluster, project.runs = "local", runs
+    with_liveness(project, "starved", [runs])
+
+    result = project.night()
+
+    assert result.valid == verdict
+    assert result.campaigns[0].tally.seeds == runs
+    (starved,) = reports.to_json(result)["suites"][0]["starved_runs"]
+    assert f"{starved['name']} was starved" in reports.markdown(result)
+    assert f"{starved['name']} was starved" in reports.junit(result).decode()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("code", "runs"), [("starved", range(1, 1000)), ("starved", [1, 2]), ("unconfirmed-stall", [2])]
+)
+def test_passing_reruns_do_not_outvote_starved_ones_or_a_stall(project, code, runs):
+    project.cluster, project.bugs = "local", {"leader-read"}
+    project.night()
+    project.bugs = set()
+    with_liveness(project, code, runs)
+
+    result = project.confirm()
+
+    assert result.code == code
+    assert [record.state for record in project.records().values()] == ["open"]
+    assert "a rerun of" in reports.markdown(result)
+    assert b"a rerun of" in reports.junit(result)
+
+
+@pytest.mark.integration
+def test_a_rare_starved_rerun_is_replaced_and_does_not_count_towards_a_fix(project, monkeypatch):
+    monkeypatch.setattr(Evidence, "needed", lambda *_, **__: 20)
+    project.cluster, project.bugs = "local", {"leader-read"}
+    project.night()
+    project.bugs = set()
+    with_liveness(project, "starved", [5])
+
+    result = project.confirm()
+
+    assert result.valid == "valid"
+    assert len(reports.to_json(result)["starved_runs"]) == 1
+    assert result.findings[0].evidence.clean == len(project.tasks) - 2  # nor is the exact plan a trial
+
+
+@pytest.mark.integration
+def test_confirm_does_not_pass_while_its_runs_show_another_open_failure(project):
+    project.bugs = {"panic"}
+    (first,) = project.night().findings
+    project.bugs = {"leader-read"}
+    project.night()
+
+    result = night.confirm(project._start(), [first.name], 1, Mock())
+
+    assert result.valid == "invalid"

@@ -42,6 +42,7 @@ CONSTANTS = {
     "characters of the name": "harness.commands.init.NAME_CHARS_MAX",
     "output of an adapter's": "harness.definition.drivers.node_commands.OUTPUT_BYTES_MAX",
     "timeout of node.run": "harness.definition.drivers.node_commands.TIMEOUT_S_MAX",
+    "runs for each starved": "harness.search.subjects.starved_runs.ONE_IN",
     "unsynced writes and the data": "nemesis.linux.fuse.journal.PENDING_BYTES_MAX",
     "files with unsynced": "nemesis.linux.fuse.journal.PENDING_FILES_MAX",
     "request line and headers": "raft.http1.HEAD_BYTES_MAX",

@@ -26,6 +26,7 @@ from splitbrain.harness.store.recorder import MemoryRecorder
 from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.raft.node import Node
+from tests.support.made_up_runs import CASES, sealed_run
 
 CONFIG = Config(time_limit_s=5.0, rate_hz=20.0, bug="stale-read")
 
@@ -278,3 +279,19 @@ def test_the_clients_of_a_later_leader_move_to_the_first_leader(late_write):
 def test_the_second_candidate_keeps_the_nodes_instead_of_their_roles(late_write):
     (event,), client = late_write[1].faults, late_write[1].ops[0].worker
     assert (event.fault, event.leader, client) == (Pause(nodes=("n2",), aim="named"), None, 1)
+
+
+def test_on_real_time_the_first_attempt_with_another_failure_is_kept(failing, tmp_path):
+    plan, original = failing
+    shrinker = real_nodes.RealNodeShrinker(
+        plan, Budget(seconds=1), original=original, directory=tmp_path, tries=1
+    )
+    stall = dataclasses.replace(CASES["liveness.phase"], settings={"cluster": "local"})
+    first, second = (sealed_run(stall, tmp_path) for _ in range(2))
+
+    assert shrinker._failing(first.plan, first) is None
+    assert shrinker._failing(second.plan, second) is None
+
+    assert shrinker.other_runs == [first]
+    assert first.run_dir.exists()
+    assert not second.run_dir.exists()

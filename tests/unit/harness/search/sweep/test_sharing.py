@@ -1,4 +1,4 @@
-"""Runs on real time share the machine, as far as that changes no verdict."""
+"""Runs on real time share the machine, as far as it has room."""
 
 import pytest
 
@@ -10,7 +10,6 @@ from splitbrain.harness.process.machine_load import Load
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.sweep import pool, sharing
-from splitbrain.harness.store.failure import CRASH
 
 GB = 10**9
 
@@ -126,33 +125,18 @@ STALL = {
 
 
 @pytest.mark.parametrize(
-    ("failure", "is_disturbed", "is_repeated"),
-    [
-        (STALL, True, True),
-        ({"valid": "unknown", "checks": {"stats": "unknown"}}, True, True),
-        (STALL, False, False),
-        (STALL | {"checks": {"liveness": "invalid", "linearizable": "invalid"}}, True, False),
-        (STALL | {"broken": ("liveness", CRASH)}, True, False),
-        ({"valid": "unknown", "checks": {"decoding": "unknown"}}, True, False),
-    ],
+    ("outcome", "width"), [(STALL, 5), ({"valid": "unknown", "code": "starved"}, 2)], ids=["stall", "starved"]
 )
-def test_only_what_a_late_machine_explains_is_run_again(monkeypatch, failure, is_disturbed, is_repeated):
-    machine, beside = Machine(monkeypatch, 0.35, is_disturbed=is_disturbed), []
+def test_no_run_on_a_busy_machine_is_dropped_and_only_starvation_lowers_the_number(
+    monkeypatch, outcome, width
+):
+    machine = Machine(monkeypatch, 0.35, is_disturbed=True)
 
-    def outcome(task):
-        beside.extend([len(machine.running) - 1] * (task.seed == 2))
-        return failure if task.seed == 2 and len(beside) == 1 else {}
+    results = machine.run(lambda task: outcome if task.seed == 2 else {})
 
-    results = machine.run(outcome)
-    assert (len(results), results[2].valid == "valid", beside[1:]) == (12, is_repeated, [0] * is_repeated)
-    assert any("seed 2 was run again alone" in line for line in machine.said) == is_repeated
-    assert any("now has 2 runs at a time" in line for line in machine.said) == is_repeated
-
-
-def test_a_stall_that_also_shows_alone_counts(monkeypatch):
-    machine = Machine(monkeypatch, 0.3, is_disturbed=True)
-    assert machine.run(lambda task: STALL if task.seed == 2 else {})[2].valid == "invalid"
-    assert [task.seed for task in machine.started].count(2) == 2
+    assert results[2].valid == outcome["valid"]
+    assert [task.seed for task in machine.started] == list(range(12))
+    assert machine.workers.width(Config(system="etcd", cluster="local")) == width
 
 
 @pytest.mark.parametrize(

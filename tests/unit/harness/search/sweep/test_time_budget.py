@@ -86,7 +86,7 @@ def test_a_night_without_time_runs_a_seed_unless_it_has_failed(tmp_path, check, 
     if check:
         campaign.add(replace(passed(task()), valid=check, basic_check="restart"))
     assert campaign.tally.valid != "valid"
-    jobs = schedule.fresh_seeds([campaign], 1, -math.inf, None, Backlog(tmp_path), TimeBudget(1))
+    jobs = iter(schedule.fresh_seeds([campaign], 1, -math.inf, None, Backlog(tmp_path), TimeBudget(1)), None)
     assert [run.deadline for _, run in jobs] == [(time_budget.QUICK_S, True, ())] * seeds
 
 
@@ -119,7 +119,9 @@ def test_a_resumed_sweep_that_has_a_seed_keeps_its_budget(clock):
 
 def test_the_first_seed_of_a_night_keeps_a_given_length(tmp_path, clock):
     campaign = SuiteCampaign(Suite("db", 1.0, CONFIG, ("time_limit_s",)))
-    ((_, run),) = schedule.fresh_seeds([campaign], 1, -math.inf, None, Backlog(tmp_path), TimeBudget(1))
+    ((_, run),) = iter(
+        schedule.fresh_seeds([campaign], 1, -math.inf, None, Backlog(tmp_path), TimeBudget(1)), None
+    )
     assert run.deadline is None
     assert run.config.time_limit_s == CONFIG.time_limit_s
 
@@ -149,6 +151,6 @@ def test_an_unreached_run_counts_only_if_it_has_failed():
 
 def test_the_first_seed_of_a_suite_leaves_time_for_those_of_the_others(tmp_path, clock):
     campaigns = [SuiteCampaign(Suite(name, 1.0, CONFIG)) for name in "abc"]
-    for _, run in schedule.fresh_seeds(campaigns, 1, 72, None, Backlog(tmp_path), TimeBudget(90)):
+    for _, run in iter(schedule.fresh_seeds(campaigns, 1, 72, None, Backlog(tmp_path), TimeBudget(90)), None):
         clock.now_s += run.deadline.seconds
     assert clock.now_s == 90
