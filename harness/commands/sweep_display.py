@@ -158,7 +158,7 @@ class SweepDisplay:
             "invalid": tally.count("invalid"),
             "unknown": tally.count("unknown") - tally.thin,
             "tested too little": tally.thin,
-            "more starved": len(tally.starved.runs),
+            "starved and not counted": len(tally.starved.runs),
         }
         counts = "".join(f", {count} {outcome}" for outcome, count in outcomes.items() if count)
         return f"{runs} in {time.monotonic() - self._started_s:.0f} s{counts}"

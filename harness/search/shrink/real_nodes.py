@@ -172,9 +172,11 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def _dispose(self, execution: Execution) -> None:
         """Remove a run that the search does not need, unless it is the only evidence of a failure."""
-        failures = execution.results.failures or ()
+        failures: Sequence[Failure] = ()
+        if self._origin.config.repeatability == "statistical":
+            failures = execution.results.failures or ()
         new = [failure for failure in failures if not any(map(failure.is_like, self._seen_failures))]
-        if new and execution.plan.config.repeatability == "statistical":
+        if new:
             self._seen_failures += new
             self.other_runs.append(execution)
         else:

@@ -10,6 +10,8 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.addons.asyncio.simulate import SimulationFailed
+from splitbrain.harness.run.checks import workload
+from splitbrain.harness.run.checks.base import Check
 
 
 def on_raft(store, **settings):
@@ -139,3 +141,17 @@ def test_settings_are_of_a_system():
 def test_a_search_on_a_cluster_is_not_ignored_silently(tmp_path):
     with pytest.warns(UserWarning, match="`search` has no effect"):
         on_raft(tmp_path, search=2)
+
+
+def test_a_skip_does_not_hide_a_failure_of_its_run(tmp_path, monkeypatch):
+    lost = Check("set", "invalid", ("a lost element",), {"anomaly": "lost"})
+    monkeypatch.setattr(workload, "evaluate", lambda _run: [lost])
+
+    @on_raft(tmp_path, seeds=1, faults=[])
+    async def test(sim):
+        await sim.ask("write", "x", 1)
+        pytest.skip("not today")
+
+    with pytest.raises((SimulationFailed, pytest.skip.Exception)) as raised:
+        test()
+    assert "invalid: a lost element" in str(raised.value)

@@ -118,7 +118,9 @@ def test_no_run_begins_that_would_end_after_the_budget(failing, tmp_path, monkey
 
     def slow_pass(plan, run_dir, _progress):
         now_s[0] += 10
-        return mock.Mock(run_dir=run_dir, results=mock.Mock(valid=True, interrupted=False, wall_seconds=10))
+        return mock.Mock(
+            run_dir=run_dir, results=mock.Mock(valid=True, interrupted=False, wall_seconds=10, failures=())
+        )
 
     monkeypatch.setattr("splitbrain.harness.run.rerun.execute", slow_pass)
     plan, original = failing
@@ -283,6 +285,7 @@ def test_the_second_candidate_keeps_the_nodes_instead_of_their_roles(late_write)
 
 def test_on_real_time_the_first_attempt_with_another_failure_is_kept(failing, tmp_path):
     plan, original = failing
+    plan = msgspec.structs.replace(plan, config=plan.config.replace(cluster="local"))
     shrinker = real_nodes.RealNodeShrinker(
         plan, Budget(seconds=1), original=original, directory=tmp_path, tries=1
     )
