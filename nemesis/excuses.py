@@ -358,6 +358,25 @@ RARE_OPERATION = Excuse(
     until=_END,
 )
 
+# -- the machine; a run that needs one of these has not failed, and has not passed
+
+STARVED = Excuse(
+    "starved",
+    what="a stall, a slow recovery or too few operations; the run is `unknown`",
+    because="the clients or the needed nodes waited for a CPU for half of the time, and no node used a tenth of a core",
+    nodes=_ALL,
+    since="the start of that wait",
+    until=f"its end, {_LIMIT}",
+)
+INTERFERENCE = Excuse(
+    "interference",
+    what="a lack of answers, but no wrong answer or panic; the run is `unknown`",
+    because="someone else paused or stopped a node, or splitbrain lost its host, its FUSE disk or its restart",
+    nodes=_ALL,
+    since=_START,
+    until=_END,
+)
+
 #: All rows, under their headings in the manual. Of several that excuse an exit, the first is reported.
 TABLE: dict[str, tuple[Excuse, ...]] = {
     "Nodes that end, or are unwell": (
@@ -391,6 +410,7 @@ TABLE: dict[str, tuple[Excuse, ...]] = {
     "Recovery and responses": (SECOND_RESTART, SECOND_ATTEMPT, CUT_CONNECTION),
     "Designs": (NO_FAILOVER, SHARDS, LEADERLESS, WITNESS),
     "What a run must have tested": (OPTIONAL_FAULT, RARE_OPERATION),
+    "The machine": (STARVED, INTERFERENCE),
 }
 EXCUSES = {excuse.name: excuse for rows in TABLE.values() for excuse in rows}
 

@@ -44,8 +44,9 @@ REASONS = {
         "run on a less busy machine, or with fewer `--jobs`",
     ),
     "unconfirmed-stall": Reason(
-        "a healthy majority stalled while polls or clients were late, and the waits for a CPU could not be measured",
-        "run on a less busy machine, or on Linux replay the run with `--cluster virtual`",
+        "a healthy majority stalled, but perhaps because of a busy machine that could not be measured, or of a later "
+        "fault of the adapter",
+        "run on a less busy machine, or with more time between faults; on Linux, replay with `--cluster virtual`",
     ),
     "no-failover": Reason(
         "faults hit the leader, but no other node took over",

@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -47,7 +46,8 @@ def test_a_correct_server_that_gets_no_cpu_is_starved(busy_core, tmp_path):
 
     assert run.valid == "unknown", run.report
     assert run.code == "starved", run.report
-    assert "n1 waited for a CPU" in Path(run.directory, "report.txt").read_text()
+    assert "n1 waited for a CPU" in run.report
+    assert "  starved, from " in run.report
 
 
 def test_a_server_that_spins_on_an_equally_busy_core_fails(busy_core, tmp_path):

@@ -33,6 +33,8 @@ from splitbrain.harness.store.cpu_usage import CLIENTS, HARNESS, CpuSample, CpuU
 from splitbrain.harness.store.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.store.node_events import leaderships
 from splitbrain.harness.store.stall import Stall
+from splitbrain.nemesis import excuses
+from splitbrain.nemesis.excuses import Grant
 from splitbrain.nemesis.plan.grudges import majority
 
 if TYPE_CHECKING:
@@ -128,7 +130,10 @@ class Starvation:
         lines = (f"{check.lines[0]}; {self._evidence(symptoms[0])}", REMEDY)
         # A stored check with an anomaly counts as a bug.
         details = {key: value for key, value in check.details.items() if "anomal" not in key}
-        return Check(check.name, "unknown", lines, details, code=STARVED)
+        used = tuple(
+            Grant(excuses.STARVED, (), round(1e9 * one.from_s), round(1e9 * one.to_s)) for one in symptoms
+        )
+        return Check(check.name, "unknown", lines, details, code=STARVED, excuses=used)
 
     def _evidence(self, symptom: Symptom) -> str:
         """Say which processes were starved, if that explains a symptom; else return ""."""

@@ -164,6 +164,16 @@ ELSEWHERE = {
         "test_an_outage_may_hit_all_deletes",
         "test_deletes_may_not_fail_with_an_error_of_their_own",
     ),
+    "starved": (
+        "system/test_starvation.py",
+        "test_a_correct_server_that_gets_no_cpu_is_starved",
+        "test_a_server_that_spins_on_an_equally_busy_core_fails",
+    ),
+    "interference": (
+        "unit/harness/run/test_ending.py",
+        "test_a_node_that_was_stopped_from_outside_need_not_recover",
+        "test_a_pause_from_outside_excuses_no_panic",
+    ),
     "witness": (
         "e2e/run/test_every_node.py",
         "test_a_witness_need_not_take_part",

@@ -21,7 +21,7 @@ from splitbrain.harness.run.checks.base import merged
 from splitbrain.harness.run.checks.judge import check_run
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store.ending import BUDGET_CHECK, Reason
-from splitbrain.harness.store.facts import Recovery, RunRecord
+from splitbrain.harness.store.facts import LogMatch, Recovery, RunRecord
 from splitbrain.harness.store.recorder import MemoryRecorder
 from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -126,8 +126,7 @@ def test_a_slow_final_phase_is_abandoned_unless_the_verdict_needs_it(monkeypatch
     assert (record.ending.reason, merged(checks)) == (reason, "valid" if is_required else "unknown")
 
 
-@pytest.mark.parametrize(("interference", "valid"), [([], "invalid"), (["n2 was paused"], "unknown")])
-def test_a_node_that_was_stopped_from_outside_need_not_recover(interference, valid, monkeypatch):
+def verdict_without_n2(monkeypatch, **observed):
     plan, components = plans.draw(CONFIG, 1), resolve(CONFIG)
     record = RunRecord(nodes=plan.nodes)
     cluster = make_cluster(plan, components.system)
@@ -135,9 +134,19 @@ def test_a_node_that_was_stopped_from_outside_need_not_recover(interference, val
 
     def observations():
         record.recovery = Recovery(1, {"n2": "no answer"})
-        return Observations(interference=interference)
+        return Observations(**observed)
 
     monkeypatch.setattr(cluster, "observations", observations)
     monkeypatch.setattr(runner, "RunRecord", lambda **_fields: record)
     runner.run(plan, cluster, components, recorder, QuietProgress())
-    assert merged(check_run(recorder.ops, components, recorder, record)) == valid
+    return merged(check_run(recorder.ops, components, recorder, record))
+
+
+@pytest.mark.parametrize(("interference", "valid"), [([], "invalid"), (["n2 was paused"], "unknown")])
+def test_a_node_that_was_stopped_from_outside_need_not_recover(interference, valid, monkeypatch):
+    assert verdict_without_n2(monkeypatch, interference=interference) == valid
+
+
+def test_a_pause_from_outside_excuses_no_panic(monkeypatch):
+    panic = LogMatch("n1", 1, "panic: gap", ("panic: gap",), excuse=None)
+    assert verdict_without_n2(monkeypatch, interference=["n2 was paused"], log_matches=[panic]) == "invalid"
