@@ -6,6 +6,9 @@ damaged value, so a check must not drop its operation. An unfamiliar text counts
 A general error such as ``ValueError`` is refused too, unless the outcome is ``fail`` or the message names an outage.
 Words in the operation's key, in a path or between quotes do not count. A ``fail`` whose error ends in ``(declared
 definite)`` passes.
+
+A client that has the exception knows more than its name. It appends ``(from decoder csv.Error)`` to a decoder's error
+whose text does not show that, and `OWN_CLASS` to an error of the user's that merely has a decoder's name.
 """
 
 from __future__ import annotations
@@ -16,10 +19,11 @@ from functools import lru_cache
 from splitbrain.checkers.interpret.meanings import DECLARED
 from splitbrain.checkers.interpret.words import hints_at
 
+DECODER, OWN_CLASS = "decoder", " (from a user-defined class)"
 #: Names of the exceptions of decoders, anywhere in the text, since a future or a worker process wraps them.
 _DECODER_TYPES = (
     r"\b(?:Unicode\w*|Scanner|LZMA|YAML)Error\b|\b(?:Bad(?:Gzip|Zip)File|ExtraData|InvalidBSON)\b|"
-    r"\b(?:struct|zlib|binascii)\.[eE]rror\b|"
+    rf"\b(?:struct|zlib|binascii)\.[eE]rror\b|\(from {DECODER} |"
     r"(?:InputMismatch|MismatchedInput|UnrecognizedProperty|InvalidProtocolBuffer|CharacterCoding|UnmappableCharacter|"
     r"Zip)Exception\b|"
     r"(?:Decod(?:e|er|ing)|Deseriali[sz](?:e|ation)|Unmarshal(?:Type)?|Unpack(?:Value)?|"
@@ -127,6 +131,8 @@ def is_decoding_error(error: str, *, is_definite: bool = False) -> bool:
     """
     if _is_of_driver(error, is_definite=is_definite):
         return False
+    if error.endswith(OWN_CLASS):
+        error = re.sub(r"^\w+", "", error)  # its name says nothing
     return bool(re.search(_DECODER_TYPES, error) or re.search(_DECODER_MESSAGES, error.lower()))
 
 

@@ -59,6 +59,7 @@ from splitbrain.harness.definition.drivers.contract import (
     operation_of,
 )
 from splitbrain.harness.definition.drivers.damaged_values import damaged_result, is_payload, undecodable_text
+from splitbrain.harness.definition.drivers.decoder_errors import with_origin
 from splitbrain.harness.definition.drivers.embedded.connection import HostConnection
 from splitbrain.harness.definition.drivers.endless_loops import EndlessLoop
 from splitbrain.harness.definition.drivers.payloads import Payloads
@@ -86,7 +87,7 @@ class Errors:
             self._logged.add(kind)
             sys.stderr.write(mask("".join(traceback.format_exception(error, limit=-6))))
             sys.stderr.flush()
-        return text[:ERROR_CHARS]
+        return with_origin(text[:ERROR_CHARS], error)
 
     def of_call(self, error: BaseException, system: System, method: str) -> str:
         """Like `short`, for an exception of the adapter's method. A programming error also gets its file and line."""
@@ -386,8 +387,8 @@ class Client:
 
     async def _outcome_of_error(self, error: Exception, operation: Operation, summary: str) -> dict[str, Any]:
         """Classify an attempt in which the adapter's method has raised; `summary` is the error's text."""
-        # A series of runs (a *sweep*) sends deletes and scans to any adapter that seems to have the method. If that
-        # turns out to be a stub, report the operation as unsupported.
+        # A run sends deletes and scans to any adapter that seems to have the method. If that turns out to be a stub,
+        # report the operation as unsupported.
         if operation in ADDED_BY_SWEEPS and self._is_unsupported(operation, error):
             return {"type": "fail", "error": UNSUPPORTED}
 

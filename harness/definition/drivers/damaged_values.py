@@ -5,7 +5,8 @@ prove that the value was at fault, and not the message that carried it.
 
 That holds in two cases:
 
-    - In an embedded adapter, `read`, `elements`, `members`, `dequeue` or `drain` raises a decoding error.
+    - In an embedded adapter, `read`, `elements`, `members`, `dequeue` or `drain` raises a decoder's error
+      (`decoder_errors`).
     - `read`, `elements` or `members` cannot parse one of our payloads as JSON or UTF-8. The read is then repeated on
       the same connection, to rule out a response that a crash cut short.
 """
@@ -17,11 +18,12 @@ import re
 from collections.abc import Collection
 from typing import Any
 
+from splitbrain.harness.definition.drivers.decoder_errors import decoder_of
+
 PREFIX = "an undecodable value: "
 CAUSES_MAX = 5  # how far a chain of exceptions is followed
 #: The start of a payload (`harness.definition.drivers.payloads`), or its digits after a damaged start.
 _PAYLOAD = re.compile(r'[\s\["]*p-?\d+x|[^{]{0,4096}?[0-9a-f]{200}|\x00{16}')
-_DECODING_ERRORS = ("DecodeError", "UnpicklingError")
 #: The adapter's methods that return one stored value, and those that return a list of them.
 _RETURN_VALUE, _RETURN_LIST = ("read", "dequeue"), ("elements", "members", "drain")
 
@@ -63,7 +65,7 @@ def undecodable_text(error: BaseException | None) -> str | None:
     for _ in range(CAUSES_MAX):
         if error is None:
             break
-        if any(base.__name__.endswith(_DECODING_ERRORS) for base in type(error).__mro__):
+        if decoder_of(error):
             return _as_text(getattr(error, "doc", getattr(error, "object", error)))
         error = error.__cause__
     return None

@@ -1,6 +1,7 @@
 """`splitbrain.Recorder` and its pytest fixture."""
 
 import asyncio
+import csv
 import enum
 import fcntl
 import itertools
@@ -8,6 +9,7 @@ import json
 import os
 import pickle
 import re
+import shutil
 import struct
 import subprocess
 import sys
@@ -18,6 +20,7 @@ from dataclasses import make_dataclass
 from decimal import Decimal
 from pathlib import Path
 from types import MappingProxyType, SimpleNamespace
+from xml.parsers import expat
 
 import attrs
 import msgspec
@@ -329,6 +332,14 @@ class RowError(TypeError):
     pass
 
 
+class DecodeError(Exception):
+    """It merely has the name of a decoder's exception."""
+
+
+class ShortRecordError(struct.error):
+    pass
+
+
 def wrapping(error, cause, link="__cause__"):
     setattr(error, link, cause)
     return error
@@ -339,6 +350,17 @@ def wrapping(error, cause, link="__cause__"):
     [
         (RowError("x" * 300), [], "refused"),
         (struct.error("bad"), [], "refused"),
+        (struct.error("offset beyond the closed range"), [], "refused"),
+        (ShortRecordError(), [], "refused"),
+        (csv.Error("bad"), [], "refused"),
+        (expat.error("bad"), [], "refused"),
+        (wrapping(RuntimeError("failed"), csv.Error()), [], "refused"),
+        (shutil.Error("busy"), [], "valid"),
+        (DecodeError("busy"), [], "valid"),
+        (wrapping(RuntimeError("failed"), DecodeError("busy")), [], "valid"),
+        (DecodeError("cannot decode the value"), [], "refused"),
+        (wrapping(DecodeError("busy"), struct.error()), [], "refused"),
+        (DecodeError("x"), ["absent=DecodeError: x"], "invalid"),
         (wrapping(RuntimeError("failed"), RowError()), [], "refused"),
         (wrapping(RuntimeError("failed"), UnicodeError(), "__context__"), [], "refused"),
         (ExceptionGroup("tasks", [TimeoutError(), IndexError()]), [], "refused"),

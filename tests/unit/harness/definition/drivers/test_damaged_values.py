@@ -1,12 +1,15 @@
 """A stored value that cannot be decoded is evidence; a response that was cut short is not."""
 
 import asyncio
+import csv
 import json
+import struct
 
 import pytest
 
 import splitbrain
 from splitbrain.adapters import decode_value
+from splitbrain.checkers.judge.program_errors import is_decoding_error
 from splitbrain.harness.definition.drivers.damaged_values import PREFIX
 from splitbrain.harness.definition.drivers.embedded.host import _Session
 from splitbrain.harness.definition.drivers.payloads import Payloads
@@ -65,3 +68,22 @@ def test_a_library_has_no_message_that_could_be_at_fault(stored, outcome):
 
     kind, value = json.loads(_Session(Library(), object())._respond("read", "k"))
     assert (kind, value.startswith(PREFIX)) == (outcome, outcome == "ok")
+
+
+class DecodeError(Exception):
+    """It merely has the name of a decoder's exception."""
+
+
+@pytest.mark.parametrize(
+    ("error", "is_of_decoder"),
+    [(struct.error("bad"), True), (csv.Error("bad"), True), (DecodeError("busy"), False)],
+)
+def test_a_decoder_is_told_by_its_class_and_module(error, is_of_decoder):
+    class Library(splitbrain.Embedded):
+        def read(self, _db, _key):
+            raise error
+
+    _, value = json.loads(_Session(Library(), object())._respond("read", "k"))
+
+    assert value.startswith(PREFIX) == is_of_decoder
+    assert is_decoding_error(Errors().short(error)) == is_of_decoder
