@@ -1,4 +1,4 @@
-"""Chooses what the clients of a sweep send to real servers: the workload of a seed, and its deletes and scans.
+"""Chooses what clients send to real servers: the workload of a sweep's seed, and the deletes and scans of any run.
 
 Rules
     1. The first of an adapter's `sweep_workloads` gets the basic checks and three turns in four. The others share the
@@ -65,12 +65,12 @@ def propose_workload(choices: Choices, turn: int, *, has_calm_periods: bool) -> 
         choices.propose("the least that the workload needs", concurrency=clients, rate_hz=clients * client_hz)
 
 
-def propose_operations(choices: Choices, *, needs_early_keys: bool = False) -> None:
-    """Apply rules 3 and 4."""
+def propose_operations(choices: Choices, reason: str = "", *, needs_early_keys: bool = False) -> None:
+    """Propose deletes, scans and early keys (rules 3 and 4). The default `reason` is the kind of run."""
     workload, system = choices.config.workload, choices.system
 
     def propose(**options: bool) -> None:
-        choices.propose(choices.by_kind, workload_options=options)
+        choices.propose(reason or choices.by_kind, workload_options=options)
 
     if workload == "register" and system.is_eventually_consistent:
         propose(early_keys=True, read_before_delete=True)
@@ -88,7 +88,7 @@ def propose_operations(choices: Choices, *, needs_early_keys: bool = False) -> N
 
 
 def why_not_sent(system: Driver, config: Config, f: str) -> Obstacle | None:
-    """Return why a sweep leaves one of `OPTIONAL_OPERATIONS` out of a run."""
+    """Return why one of `OPTIONAL_OPERATIONS` is left out of a run by default."""
     switch = ("--option", f"{f}=true")
     optional = partial(Obstacle, Cause.SETTING, remedy=f"give {' '.join(switch)}", gives=switch)
     obstacles = (

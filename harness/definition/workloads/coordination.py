@@ -205,7 +205,7 @@ class WatchWorkload(Workload):
         "wait_ms": Option(200, "how long a watch waits for a change, in ms", 0, 60_000),
         "delete": Option(
             default=False,
-            help="delete keys, and also watch from the oldest revision; sweeps turn this on if the adapter can",
+            help="delete keys, and also watch from the oldest revision; turned on if the adapter can",
         ),
     }
 

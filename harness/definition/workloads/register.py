@@ -14,6 +14,7 @@ deposed leader may be blocked, and its stale reads go unobserved.
 
 The options `delete` and `scan` add the operations of `harness.definition.workloads.deletes`, and `early_keys` those of
 `harness.definition.workloads.early_keys`. With `follow`, `harness.run.following_load` chooses the keys during the run.
+On unmodified servers, `harness.run.rereading_load` changes some keys after a kill.
 
 After the faults are healed, every key is read once more.
 """
@@ -49,8 +50,8 @@ class RegisterWorkload(Workload):
         ),
         "reads": Option(50, "percentage of operations that are reads", 0, 100),
         "readers": Option(0, "percentage of clients that only read", 0, 100),
-        "delete": Option(default=False, help="delete keys; sweeps turn this on if the adapter can"),
-        "scan": Option(default=False, help="list keys by prefix; sweeps turn this on if the adapter can"),
+        "delete": Option(default=False, help="delete keys; turned on if the adapter can"),
+        "scan": Option(default=False, help="list keys by prefix; turned on if the adapter can"),
         "paged_scans": Option(
             default=True,
             help="let the built-in store scan in pages, which is not atomic",

@@ -203,7 +203,7 @@ def prepare(
     resolved: Resolved,
     purpose: Purpose,
     *,
-    variation: Variation = "none",
+    variation: Variation | None = None,
     times: Times | None = None,
     fault_plan: Path | None = None,
     log: Callable[[str], object] = _to_stderr,
@@ -211,6 +211,7 @@ def prepare(
 ) -> Prepared:
     """Validate the settings, fit those that the user did not give, and decide which faults must take effect.
 
+    Without a `variation`, a campaign's own search may still choose its requests.
     By default, `times` are `declared` for a draft, and otherwise `measured`. `log` receives notes for the user.
     `on_crash` receives the run of a measurement in which a node exited.
 
@@ -234,12 +235,17 @@ def prepare(
     if purpose == "run":
         # This precedes fitting, after which the default faults would look like the user's choice.
         choices.adopt(SINGLE_RUN, for_single_run(choices.config, resolved.explicit))
-    request = Prepared(choices.config, resolved.explicit, variation, purpose, fault_plan)
+    request = Prepared(choices.config, resolved.explicit, variation or "none", purpose, fault_plan)
     without_restarts = _fit(
         request, choices, times or ("declared" if purpose == "draft" else "measured"), log, on_crash
     )
     if purpose == "run":
         choices.adopt(SINGLE_RUN, with_failover_decided(choices.config))
+    has_fixed_requests = purpose == "run" or variation in ("none", "swarm")  # a search chooses them by seed
+    if has_fixed_requests and choices.config.loads_real_servers and choices.system.adapter is not None:
+        from splitbrain.harness.definition.plan.requests import propose_operations  # noqa: PLC0415 - see the module
+
+        propose_operations(choices, "all that the adapter can send")
     config = choices.config
     for note in _substitute_notes(config):
         log(note)

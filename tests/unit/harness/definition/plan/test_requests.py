@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers import Op
-from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config, Resolved, obstacles
 from splitbrain.harness.definition.drivers import declarations, serving
@@ -58,8 +57,22 @@ def test_basic_checks_leave_deleted_keys_alone_and_read_them_at_the_end() -> Non
     assert "scan" in {op.f for op in plan.final}
 
 
-def test_a_single_run_has_neither() -> None:
-    assert {op.f for op in plans.draw(Config(time_limit_s=2), 0).ops} == {"read", "write", "cas"}
+@pytest.mark.parametrize(
+    ("settings", "sent"),
+    [
+        ({"system": "raft", "cluster": "sim"}, set()),
+        ({"system": "etcd", "cluster": "virtual"}, {"delete", "scan"}),
+        ({"system": "etcd", "cluster": "virtual", "checkers": ("causal",)}, set()),
+        (
+            {"system": "redis", "cluster": "external", "hosts": ("127.0.0.1",)},
+            {"delete"},
+        ),  # a scan walks all keys
+    ],
+)
+def test_a_single_run_sends_what_a_sweep_would(settings: dict[str, Any], sent: set[str]) -> None:
+    prepared = prepare(Resolved(Config(**settings), tuple(settings)), "run", times="ignored")
+
+    assert {f for f in BOTH if prepared.config.workload_options.get(f)} == sent
 
 
 @pytest.mark.parametrize(
