@@ -538,7 +538,13 @@ class EventTarget(Protocol):
 
 @runtime_checkable
 class OutputTarget(Protocol):
-    """A cluster whose nodes write logs."""
+    """A cluster whose nodes are processes that write logs."""
 
     def watch_output(self, listener: Callable[[str], None]) -> None:
         """Call the listener with the name of a node whenever its log has grown."""
+
+    def watch_disturbances(self, listener: Callable[[str, bool], None]) -> None:
+        """Call the listener whenever a node may have lost data, with its name and whether it has just started.
+
+        That is when its process has ended or starts, and before and after each call of a user-defined fault.
+        """

@@ -17,7 +17,7 @@ Rules
     1. Most reads and scans ask for the key of the latest acknowledged update. The others ask for an older one, or for
        one that is *in doubt*: the outcome of its update is unknown, or the response is overdue.
     2. An update keeps its unused key, or takes one that its node has just returned in a read. Overwriting any other key
-       could hide that the server has lost its value.
+       could hide that the server has lost its value. So could overwriting a key that `rereading_load` holds.
     3. Operations prefer a node that has just changed, as by an election or a restart. Reads avoid a node that has just
        refused a read, and updates one that has just refused an update.
     4. Each client, or *worker*, belongs to one node. A node's last idle worker is kept for reads, since writes hang on
@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -40,7 +40,7 @@ from splitbrain.harness.definition.plan.model import turn_s
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.definition.workloads.deletes import Prefixes
 from splitbrain.harness.run.context import RunContext
-from splitbrain.harness.run.load import PlannedLoad
+from splitbrain.harness.run.rereading_load import RereadingLoad, node_of
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.store.facts import RunRecord
@@ -77,16 +77,16 @@ class _PendingUpdate(NamedTuple):
     began_ns: int
 
 
-class FollowingLoad(PlannedLoad):
+class FollowingLoad(RereadingLoad):
     """The load of one run of a plan with `follows_acknowledgements`.
 
-    `PlannedLoad` calls `_choose` when an operation is due, and then `_perform_one` with the result.
+    `RereadingLoad` calls `_aim` when an operation is due that is no reread, and then `_perform_one` with the result.
     """
 
     def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
         self._random = Streams(plan.seed).stream("workload/follow")
         self._failover_ns = 1e9 * turn_s(plan.config)  # `turn_s` is the system's failover time
-        self._chosen: list[PlannedOp] = []  # the operations that have begun, with their keys and workers
         self._prefixes = Prefixes()  # of the updated keys, for scans
         self._acknowledged: list[str] = []  # the keys of updates, in the order of their acknowledgements
         self._doubted: deque[str] = deque(maxlen=RECENT)  # the keys of the last updates that ended in doubt
@@ -96,29 +96,22 @@ class FollowingLoad(PlannedLoad):
         self._refused_ns: dict[tuple[str, bool], int] = {}  # by node, and whether it refused a read
         self._refusals: Counter[str] = Counter()  # by key: the refused updates that need no final read
 
-    async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
-        await super().perform(run, workers)
-        run.plan = self.stored_plan(run.plan, run.record)
-
     def stored_plan(self, plan: Plan, record: RunRecord) -> Plan:
         """Return the plan with the chosen keys and workers, and with final reads only of keys that may have a value."""
-        del record
-        # An operation that never began stays, so that a replay waits for it as the run did.
-        never_begun = plan.ops[len(self._chosen) :]
-        ops = (*self._chosen, *never_begun)
+        plan = super().stored_plan(plan, record)
         # The subtraction drops each key whose updates were all refused (rule 5).
-        updates_by_key = Counter(op.key for op in ops if not op.is_read)
+        updates_by_key = Counter(op.key for op in plan.ops if not op.is_read)
         keys_to_check = updates_by_key - self._refusals
         final = tuple(op for op in plan.final if op.f == SCAN or op.key in keys_to_check)
-        return replace(plan, ops=ops, final=final, follows_acknowledgements=False)
+        return replace(plan, final=final, follows_acknowledgements=False)
 
-    def _choose(self, run: RunContext, planned: PlannedOp, idle: Collection[int]) -> PlannedOp:
+    def _aim(self, run: RunContext, planned: PlannedOp, idle: Collection[int]) -> PlannedOp:
         """Return the operation to perform for a planned one, with its key and one of the idle workers."""
         now_ns = run.cluster.now_ns()
         worker = self._choose_worker(run, planned, idle)
         op = replace(planned, worker=worker)
         if not op.is_read:
-            latest_read = self._latest_reads.get(_node_of(run, worker))
+            latest_read = self._latest_reads.get(node_of(run, worker))
             op = self._aim_update(op, latest_read, now_ns)
 
         if op.is_read:  # as planned, or a delete that has just become a read
@@ -127,10 +120,6 @@ class FollowingLoad(PlannedLoad):
             self._prefixes.add(op.key)
             self._pending[worker] = _PendingUpdate(op.key, now_ns)
             self._updated_ns[op.key] = now_ns
-
-        # The run looks up by identity which position an operation has in the stored plan.
-        run.positions[id(op)] = len(self._chosen)
-        self._chosen.append(op)
         return op
 
     def _choose_worker(self, run: RunContext, planned: PlannedOp, idle: Collection[int]) -> int:
@@ -142,7 +131,7 @@ class FollowingLoad(PlannedLoad):
         changed_ns = run.activity.changed_ns
         idle_workers: dict[str, list[int]] = {node: [] for node in run.client_nodes}
         for worker in idle:  # the longest idle comes first
-            idle_workers[_node_of(run, worker)].append(worker)
+            idle_workers[node_of(run, worker)].append(worker)
         nodes = [node for node in idle_workers if idle_workers[node]]
 
         # Writes to a deposed leader hang. If they took all its workers, it could not be asked for stale values.
@@ -191,7 +180,7 @@ class FollowingLoad(PlannedLoad):
 
     def _may_overwrite(self, read: _Read, now_ns: int) -> bool:
         """Return whether a read has just checked the latest value of its key, so that an update hides no loss."""
-        if read.value is None:  # the key was absent
+        if read.value is None or read.key in self._held:  # it was absent, or may have been lost since
             return False
         is_recent = read.began_ns > now_ns - JUST_READ * self._failover_ns
         follows_last_update = read.began_ns > self._updated_ns.get(read.key, 0)
@@ -238,9 +227,9 @@ class FollowingLoad(PlannedLoad):
         "fail" means that it was refused, and "info" that its outcome is unknown.
         """
         began_ns = run.cluster.now_ns()
-        outcome = await worker.perform(op)
+        outcome = await super()._perform_one(run, worker, op)
         now_ns = run.cluster.now_ns()
-        node = _node_of(run, op.worker)
+        node = node_of(run, op.worker)
         if outcome == "fail":
             self._refused_ns[node, op.is_read] = now_ns
 
@@ -263,8 +252,3 @@ class FollowingLoad(PlannedLoad):
         else:  # the refusal is believed (rule 5)
             self._refusals[op.key] += 1
         return outcome
-
-
-def _node_of(run: RunContext, worker: int) -> str:
-    """Return the node to which a worker sends its requests."""
-    return run.client_nodes[worker % len(run.client_nodes)]

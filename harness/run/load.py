@@ -1,7 +1,8 @@
 """The load of a run: the operations that the workers perform until the time limit.
 
-The load is usually the plan's list of operations, whose keys and clients may be left open (`following_load`). It can
-also be decided during the run, by a generator (`generated_load`) or by an async test (`conducted_load`).
+The load is usually the plan's list of operations, whose keys and clients may change after a kill (`rereading_load`) or
+be left open (`following_load`). It can also be decided during the run, by a generator (`generated_load`) or by an async
+test (`conducted_load`).
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class LoadSource(abc.ABC):
 
     def stored_plan(self, plan: Plan, record: RunRecord) -> Plan:
         """Return the plan with the choices that were made during the run; the same object if there were none."""
-        return plan if self.is_planned else replace(plan, ops=tuple(record.performed))
+        return plan if self.is_planned else replace(plan, ops=tuple(record.performed), rereads_keys=False)
 
 
 class PlannedLoad(LoadSource):
@@ -56,7 +57,7 @@ class PlannedLoad(LoadSource):
             await self._perform_from_one_queue(run, workers)
         else:
             queues = by_worker(run.plan.ops, workers)
-            await asyncio.gather(*(_perform_in_order(run, worker, ops) for worker, ops in queues))
+            await asyncio.gather(*(self._perform_in_order(run, worker, ops) for worker, ops in queues))
 
     async def _perform_from_one_queue(self, run: RunContext, workers: Sequence[Worker]) -> None:
         """Start the operations in order: each on its worker if that is free, else on the one idle for longest."""
@@ -85,7 +86,16 @@ class PlannedLoad(LoadSource):
             for task in busy:
                 task.cancel()
 
+    async def _perform_in_order(self, run: RunContext, worker: Worker, ops: list[PlannedOp]) -> None:
+        for done_count, op in enumerate(ops):
+            await run.sleep_until(op.at_us)
+            if run.time_is_up():
+                run.record.skipped += len(ops) - done_count
+                return
+            await self._perform_one(run, worker, self._choose(run, op, [op.worker]))
+
     def _choose(self, run: RunContext, planned: PlannedOp, idle: Collection[int]) -> PlannedOp:
+        """Return the operation to perform for a planned one that is due, given the idle workers."""
         del run, idle
         return planned
 
@@ -100,12 +110,3 @@ def by_worker(ops: Iterable[PlannedOp], workers: Sequence[Worker]) -> list[tuple
     for op in ops:
         queues[op.worker][1].append(op)
     return queues
-
-
-async def _perform_in_order(run: RunContext, worker: Worker, ops: list[PlannedOp]) -> None:
-    for done_count, op in enumerate(ops):
-        await run.sleep_until(op.at_us)
-        if run.time_is_up():
-            run.record.skipped += len(ops) - done_count
-            return
-        await worker.perform(op)

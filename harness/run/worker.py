@@ -29,12 +29,14 @@ class Worker:
         process: the number of the current process in the history.
         value: the value of the last completion.
         error: the error of the last completion.
+        node: the node that gave the last response, if it is known.
     """
 
     def __init__(self, run: RunContext, index: int) -> None:
         self.process = index
         self.value: Any = None
         self.error: str | None = None
+        self.node: str | None = None
         self._run = run
         config = run.plan.config
         self._with_meanings = declared_meanings(config.fields)
@@ -83,6 +85,7 @@ class Worker:
             run.record.requests += [(invoked.index, *request) for request in self._client.logged]
         self.value = op.value if outcome.value is None else outcome.value
         self.error = outcome.error
+        self.node = outcome.node
         completed = run.recorder.record(
             self.process,
             outcome.type,

@@ -69,6 +69,7 @@ class EventStream:
     def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
         self.listeners: list[Listener] = []
         self.output_listeners: list[Callable[[str], None]] = []
+        self.disturbance_listeners: list[Callable[[str, bool], None]] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self.has_output = {name: asyncio.Event() for name in nodes}
         self.wants_role_words = False
@@ -104,6 +105,11 @@ class EventStream:
         """Pass an event to the listeners that needs no translation."""
         for listener in self.listeners:
             listener(ClusterEvent(kind, node, self._loop.now_ns() / 1e6))
+
+    def note_disturbance(self, node: str, *, has_started: bool = False) -> None:
+        """Tell the listeners that a node may have lost data; see `OutputTarget.watch_disturbances`."""
+        for listener in self.disturbance_listeners:
+            listener(node, has_started)
 
     def starting(self, node: str) -> None:
         """Note that the rest of a node's log is from a new process."""

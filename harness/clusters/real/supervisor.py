@@ -75,6 +75,7 @@ class Supervisor:
         if len(node.incarnations) == incarnation_count and node.is_up:
             node.is_up = False
             self.disks[name].process_ended()
+            self._events.note_disturbance(name)
             self._record_exit(name, status)
         return node.is_up
 
@@ -356,6 +357,7 @@ class Supervisor:
         await disk.before_start()
         self._events.starting(name)
         await self._machines.start(name)
+        self._events.note_disturbance(name, has_started=True)
         node.is_up = True
         self._evictions_s.pop(name, None)
         self.restarts.note_launch(name)
@@ -380,10 +382,12 @@ class Supervisor:
     async def _kill_process(self, name: str) -> None:
         node, disk = self._nodes[name], self.disks[name]
         node.is_up = False
+        self._events.note_disturbance(name)  # on real time, the kill may return long after the death
         await disk.before_kill()
         node.is_paused = False
         await self._machines.kill(name)
         self._events.record(name, "killed")
+        self._events.note_disturbance(name)
         disk.process_ended()
 
     async def set_disk(self, name: str, rule: DiskRule) -> None:

@@ -80,6 +80,9 @@ class RealTarget:
     def watch_output(self, listener: Callable[[str], None]) -> None:
         self.events.output_listeners.append(listener)
 
+    def watch_disturbances(self, listener: Callable[[str, bool], None]) -> None:
+        self.events.disturbance_listeners.append(listener)
+
     # -- network
 
     async def set_network(self, rules: Ruleset) -> None:
@@ -222,9 +225,11 @@ class RealTarget:
             self.machines.nodes[node].expose("damaged-data" if method.is_destructive else "shutdown")
         restarts, kind = self.supervisor.restarts, f"custom {name}"
         restarts.note_fault(kind, node, is_active=True)
+        self.events.note_disturbance(node)  # the method may restart a server that the supervisor does not see
         try:
             return await self.access.fault(name, step, node, arguments)
         finally:
+            self.events.note_disturbance(node)
             # A fault that has an undo step stays active until that step. Any other ends with its call.
             restarts.note_fault(kind, node, is_active=method.traits.has_undo and step != "undo")
 

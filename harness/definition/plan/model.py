@@ -96,6 +96,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             A plan with a user's faults has none.
         follows_acknowledgements: whether the keys and clients of `ops` are chosen during the run
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
+        rereads_keys: whether keys of `ops` are changed during the run, so that what a node may have lost is read before
+            it is overwritten (`harness.run.rereading_load`). The plan of a finished run lacks it too.
         load_end_ms: when the deadline of a budget ended the load of the stored run, or None.
         marks_final_reads: whether the run records where its final reads begin.
         probes_nodes: whether the run may send further requests for evidence that each node takes part.
@@ -149,6 +151,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     stops_at_violation: bool = False
     keeps_drawn_options: bool = False
     is_shrunk: bool = False
+    rereads_keys: bool = False
 
 
 class Conventions(Protocol):
@@ -256,6 +259,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         has_gradual_disk_errors=has_real_servers,
         has_deadlines=has_real_servers and waits_for_event,
         follows_acknowledgements=_follows_acknowledgements(config),
+        rereads_keys=has_real_servers
+        and isinstance(workloads.WORKLOADS.get(config.workload), RegisterWorkload),
         probes_nodes=has_real_servers,
         hides_kernel=has_real_servers,
         waits_for_late_majorities=has_real_servers,

@@ -323,7 +323,9 @@ def _with_full_load(plan: Plan, config: Config) -> Plan:
     An application's full run takes minutes, and its few shrunk operations rarely meet a shifted fault.
     """
     loaded = draw(replace(config, time_limit_s=plan.config.time_limit_s, faults=()), plan.seed)
-    return replace(plan, config=loaded.config, ops=loaded.ops, final=loaded.final)
+    return replace(
+        plan, config=loaded.config, ops=loaded.ops, final=loaded.final, rereads_keys=loaded.rereads_keys
+    )
 
 
 def task_of(plan: Plan) -> Task:
@@ -352,9 +354,14 @@ def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
         if stored.is_replay and not plan.is_replay:  # it was the run's proof that failed
             plan = replace(stored, config=with_secrets_of(stored.config, plan.config))
         plan = replace(plan, load_end_ms=stored.load_end_ms)
-        if plan.follows_acknowledgements:
-            follows = stored.follows_acknowledgements
-            plan = replace(plan, ops=stored.ops, final=stored.final, follows_acknowledgements=follows)
+        if plan.follows_acknowledgements or plan.rereads_keys:
+            plan = replace(
+                plan,
+                ops=stored.ops,
+                final=stored.final,
+                follows_acknowledgements=stored.follows_acknowledgements,
+                rereads_keys=stored.rereads_keys,
+            )
     is_exact = plan.config.repeatability == "checked" and not has_diverged(run_dir)
     return plan if is_exact else performed(plan, run_dir)
 

@@ -1,0 +1,119 @@
+"""A run looks for what a restart has lost, and sends all that its adapter can."""
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain.checkers import read_history
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.run.execute import execute
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.store import files, store
+from splitbrain.nemesis.plan.faults import Custom, Kill
+from splitbrain.nemesis.plan.schedule import FaultEvent
+from tests.support import forgetful
+from tests.tiers import cases
+
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("host_tracer")]
+
+CONFIG = Config(
+    cluster="virtual",
+    system=f"{forgetful.__file__}:Store",
+    nodes=1,
+    faults=(),
+    failover_s=0,
+    restart_s=0.3,
+    rate_hz=30,
+    time_limit_s=5,
+    recovery_s=0.5,
+    workload_options={"cas": False, "reads": 20},
+)
+KILL = Kill(aim="named", nodes=("n1",))
+#: By name, a fault and the settings under which it hides a lost write in another way.
+SITUATIONS = {
+    "kill": (KILL, {}),
+    "fault of the adapter": (Custom(name="bounce", aim="named", nodes=("n1",)), {}),
+    "one key": (KILL, {"keys": 1, "ops_per_key": 1000}),
+    "read-only clients": (KILL, {"workload_options": {"cas": False, "reads": 0, "readers": 20}}),
+    "following load": (KILL, {"workload_options": {"cas": False, "reads": 20, "follow": True}}),
+    "one of three copies": (
+        Kill(aim="named", nodes=("n3",)),
+        {"nodes": 3, "via": "own"},
+    ),
+}
+
+
+def plan_of(situation, defect, seed):
+    """The second fault brings the lost record back before the final reads."""
+    fault, settings = SITUATIONS[situation]
+    plan = plans.draw(replace(CONFIG, system_options={"defect": defect}, **settings), seed)
+    events = (
+        FaultEvent(id="first", kind="kill", start_ms=1000, stop_ms=1300, fault=fault),
+        FaultEvent(id="second", kind="kill", start_ms=4200, stop_ms=4400, fault=fault),
+    )
+    return replace(plan, faults=events)
+
+
+def run(plan, folder):
+    return execute(plan, store.create(folder, plan), QuietProgress())
+
+
+@pytest.mark.parametrize("seed", cases(range(1, 4), default=[1]))
+@pytest.mark.parametrize("situation", SITUATIONS)
+def test_the_loss_of_the_newest_write_is_seen_after_the_first_restart(tmp_path, situation, seed):
+    results = run(plan_of(situation, "drops-last", seed), tmp_path).results
+
+    assert results.valid is False
+    assert min(failure.time_ns for failure in results.failures) < 4.2e9
+
+
+@pytest.mark.parametrize("situation", cases(SITUATIONS, default=["one of three copies"]))
+def test_the_correct_twin_passes(tmp_path, situation):
+    assert run(plan_of(situation, "none", 1), tmp_path).results.valid is True
+
+
+def test_writes_go_on_and_the_stored_plan_replays_without_choices(tmp_path):
+    plan = plan_of("kill", "none", 1)
+    first = run(plan, tmp_path)
+    stored = plans.read(first.run_dir / files.PLAN, allow_code=True)
+
+    assert first.results.valid is True
+    assert [op.f for op in stored.ops] == [op.f for op in plan.ops]
+    assert {op.key for op in plan.ops} < {op.key for op in stored.ops}
+    assert {op.key for op in stored.final} == {op.key for op in stored.ops}
+    assert not stored.rereads_keys
+    assert run(stored, tmp_path).results.history_sha256 == first.results.history_sha256
+
+
+def test_a_single_key_stays_the_only_one(tmp_path):
+    done = run(plan_of("one key", "none", 1), tmp_path)
+
+    assert done.results.valid is True
+    assert {op.key for op in done.plan.ops} == {"k1"}
+
+
+def test_an_older_plan_keeps_its_keys(tmp_path):
+    plan = replace(plan_of("kill", "none", 1), rereads_keys=False)
+
+    history = read_history(run(plan, tmp_path).run_dir / files.HISTORY).lines
+
+    invoked = [op.key for op in history if op.type == "invoke"]
+    assert invoked[: len(plan.ops)] == [op.key for op in plan.ops]
+
+
+@pytest.mark.usefixtures("inline_workers")
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("run --seed 1 --system-option defect=ignores-deletes", 1),
+        ("run --seed 1 --system-option defect=ignores-deletes --option delete=false", 0),
+        ("run --seed 1", 0),
+        ("sweep --seeds 1:2 --as-stated --system-option defect=ignores-deletes", 1),
+    ],
+)
+def test_a_run_sends_the_deletes_of_its_adapter(cli, tmp_path, options, code):
+    load = "--cluster virtual --fault none --time-limit 3 --rate 50"
+
+    done = cli(*options.split(), *load.split(), "--system", f"{forgetful.__file__}:Deleting", cwd=tmp_path)
+
+    assert done.returncode == code, done.stdout
