@@ -15,6 +15,7 @@ import socket
 import ssl
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
+from http import HTTPStatus
 from typing import Any
 
 from splitbrain.harness.definition.drivers.contract import (
@@ -322,10 +323,15 @@ class HttpSystem(OneKey, System):
 
     @offered_if(lambda system: system.key_path)
     def delete(self, db: Http, key: str) -> None:
-        """DELETE `key_path`. A 404 counts as a success, and so does a 410 that is no declared refusal."""
+        """DELETE `key_path`. A 404 counts as a success, and so does a 410 that is no declared refusal.
+
+        A 405 or a 501 means that the server has no deletes, which then stay untested.
+        """
         try:
             db.ask("DELETE", _path_of(self, key))
         except BadStatus as error:
+            if error.status in (HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.NOT_IMPLEMENTED):
+                raise NotImplementedError(f"the server has no DELETE: {error}") from error
             if not _means_absent(error, self.is_refusal):
                 raise
 
