@@ -8,7 +8,7 @@ Words in the operation's key, in a path or between quotes do not count. A ``fail
 definite)`` passes.
 
 A client that has the exception knows more than its name. It appends ``(from decoder csv.Error)`` to a decoder's error
-whose text does not show that, and `OWN_CLASS` to an error of the user's that merely has a decoder's name.
+whose text does not show that.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from functools import lru_cache
 from splitbrain.checkers.interpret.meanings import DECLARED
 from splitbrain.checkers.interpret.words import hints_at
 
-DECODER, OWN_CLASS = "decoder", " (from a user-defined class)"
+DECODER = "decoder"
 #: Names of the exceptions of decoders, anywhere in the text, since a future or a worker process wraps them.
 _DECODER_TYPES = (
     r"\b(?:Unicode\w*|Scanner|LZMA|YAML)Error\b|\b(?:Bad(?:Gzip|Zip)File|ExtraData|InvalidBSON)\b|"
@@ -131,8 +131,6 @@ def is_decoding_error(error: str, *, is_definite: bool = False) -> bool:
     """
     if _is_of_driver(error, is_definite=is_definite):
         return False
-    if error.endswith(OWN_CLASS):
-        error = re.sub(r"^\w+", "", error)  # its name says nothing
     return bool(re.search(_DECODER_TYPES, error) or re.search(_DECODER_MESSAGES, error.lower()))
 
 

@@ -10,21 +10,21 @@ Rules
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from itertools import islice
+from pathlib import PurePath
 
 from splitbrain.checkers.interpret.meanings import DECLARED
 from splitbrain.checkers.judge.program_errors import (
     DECODER,
-    OWN_CLASS,
-    is_decoding_error,
     is_outage,
     is_program_error,
     wording_of,
 )
 from splitbrain.harness.definition.config.credentials.detection import embedded_secrets
 from splitbrain.harness.definition.config.credentials.masking import mask_bytes
-from splitbrain.harness.definition.drivers.decoder_errors import decoder_of, is_library, is_own
+from splitbrain.harness.definition.drivers.decoder_errors import decoder_of
 
 ERROR_CHARS = 200
 _CAUSES_MAX = 50  # causes may form a cycle
@@ -69,16 +69,13 @@ def annotated(
     `handled` is an exception that the client was already handling when the operation began, and so is no cause.
     """
     name = key if isinstance(key, str) else None
-    # The text of an exception that was given to `fail` or `info` lacks the name of its class.
-    is_misleading = text.startswith(type(error).__name__) and _has_misleading_name(type(error))
-    caveat = OWN_CLASS if is_misleading else ""
-    if is_program_error(wording_of(text + caveat, name), is_definite=is_definite):
+    if is_program_error(wording_of(text, name), is_definite=is_definite):
         return text + DECLARED if is_declared else text
     for origin in () if is_declared else _origins(error, name, handled):
         extended = f"{text} (from {origin[: ERROR_CHARS // 2]})"
-        if is_program_error(wording_of(extended + caveat, name), is_definite=is_definite):
+        if is_program_error(wording_of(extended, name), is_definite=is_definite):
             return extended
-    return text + caveat
+    return text
 
 
 def _origins(error: BaseException, key: str | None, handled: BaseException | None) -> Iterator[str]:
@@ -97,8 +94,8 @@ def _origins(error: BaseException, key: str | None, handled: BaseException | Non
             yield f"{DECODER} {decoder}"
         if is_outage(wording) and not is_program_error(wording):
             continue
-        yield from (cls.__name__ for cls in type(link).__mro__ if not _has_misleading_name(cls))
-        yield wording.partition(": ")[2] if _has_misleading_name(type(link)) else wording
+        yield from (cls.__name__ for cls in type(link).__mro__)
+        yield wording
         context = None if link.__suppress_context__ else link.__context__
         if link.__cause__ is not None:
             chain.append(link.__cause__)
@@ -110,13 +107,10 @@ def _origins(error: BaseException, key: str | None, handled: BaseException | Non
             chain.append(context)
 
 
-def _has_misleading_name(cls: type) -> bool:
-    """Whether a class is the user's own, and its name alone would pass for that of a decoder's exception."""
-    return is_own(cls) and is_decoding_error(cls.__name__ + ": *")
-
-
 def _is_caught_by_library(error: BaseException) -> bool:
     if error.__traceback__ is None:
         return False
     handler = error.__traceback__.tb_frame
-    return is_library(str(handler.f_globals.get("__name__")), handler.f_code.co_filename)
+    package = str(handler.f_globals.get("__name__")).partition(".")[0]
+    folders = PurePath(handler.f_code.co_filename).parts
+    return package in sys.stdlib_module_names or "site-packages" in folders or "dist-packages" in folders

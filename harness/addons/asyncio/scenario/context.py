@@ -31,6 +31,7 @@ from splitbrain.harness.addons.asyncio.scenario.variables import location_of_fun
 from splitbrain.harness.addons.asyncio.sim.isolation.modules import Switch
 from splitbrain.harness.addons.asyncio.sim.world import World
 from splitbrain.harness.addons.asyncio.sim.world.host import Host
+from splitbrain.harness.definition.drivers.decoder_errors import with_origin
 from splitbrain.harness.errors import ConfigError
 
 Test = Callable[[], Coroutine[Any, Any, Any]]
@@ -278,7 +279,9 @@ class Sim:
         except asyncio.IncompleteReadError as raised:
             error = type(raised).__name__
         except Exception as raised:  # the test may catch it, and a strict check must still see it
-            error = type(raised).__name__
+            error = with_origin(type(raised).__name__, raised)
+            if raised.__cause__ is not None:
+                error = with_origin(error, raised.__cause__)
             raise
         finally:
             if operation.outcome is None:

@@ -333,7 +333,7 @@ class RowError(TypeError):
 
 
 class DecodeError(Exception):
-    """It merely has the name of a decoder's exception."""
+    """The exception of a user's own codec."""
 
 
 class ShortRecordError(struct.error):
@@ -356,10 +356,8 @@ def wrapping(error, cause, link="__cause__"):
         (expat.error("bad"), [], "refused"),
         (wrapping(RuntimeError("failed"), csv.Error()), [], "refused"),
         (shutil.Error("busy"), [], "valid"),
-        (DecodeError("busy"), [], "valid"),
-        (wrapping(RuntimeError("failed"), DecodeError("busy")), [], "valid"),
-        (DecodeError("cannot decode the value"), [], "refused"),
-        (wrapping(DecodeError("busy"), struct.error()), [], "refused"),
+        (DecodeError("bad"), [], "refused"),
+        (wrapping(RuntimeError("failed"), DecodeError("bad")), [], "refused"),
         (DecodeError("x"), ["absent=DecodeError: x"], "invalid"),
         (wrapping(RuntimeError("failed"), RowError()), [], "refused"),
         (wrapping(RuntimeError("failed"), UnicodeError(), "__context__"), [], "refused"),

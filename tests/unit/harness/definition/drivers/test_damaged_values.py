@@ -3,6 +3,7 @@
 import asyncio
 import csv
 import json
+import shutil
 import struct
 
 import pytest
@@ -71,12 +72,17 @@ def test_a_library_has_no_message_that_could_be_at_fault(stored, outcome):
 
 
 class DecodeError(Exception):
-    """It merely has the name of a decoder's exception."""
+    """The exception of a user's own codec."""
 
 
 @pytest.mark.parametrize(
     ("error", "is_of_decoder"),
-    [(struct.error("bad"), True), (csv.Error("bad"), True), (DecodeError("busy"), False)],
+    [
+        (struct.error("bad"), True),
+        (csv.Error("bad"), True),
+        (DecodeError("bad"), True),
+        (shutil.Error("busy"), False),
+    ],
 )
 def test_a_decoder_is_told_by_its_class_and_module(error, is_of_decoder):
     class Library(splitbrain.Embedded):
