@@ -124,9 +124,9 @@ NETWORK = Excuse(
 )
 DISK_ERROR = Excuse(
     "disk-error",
-    what="an exit, a panic, a stall or staying behind; no programming error, such as a `TypeError`",
+    what="an exit, a panic, a stall or staying behind; no exit by a mistake in Python, such as a `TypeError`",
     because="writes or syncs of a node failed",
-    nodes="that node, and not a healthy majority of others. Those may stall only if they need it",
+    nodes="that node, and not a healthy majority of others. If a majority is not known to be enough, all may stall",
     since=_INJECTION,
     until="the end of the process whose call failed. If none failed, it excuses only a stall, until the heal",
     exit_causes=_DISK_CAUSES,
@@ -244,7 +244,7 @@ CLOCK_FAULT = Excuse(
 DAMAGED_CLUSTER = Excuse(
     "damaged-cluster",
     what="a stall, staying behind, or a failure to recover",
-    because="a fault destroyed synced data of half of the nodes, of one that then led, or of one that the others need",
+    because="a fault destroyed synced data of half of the nodes, of one that then led, or of any where all are needed",
     nodes=_ALL,
     since="that moment",
     until=_END,
@@ -301,7 +301,8 @@ CUT_CONNECTION = Excuse(
     because="a kill, an exit, a removal or a reset may have cut it",
     nodes=_ALL,
     since=f"that moment, or {EXIT_LAG_S} s before an exit was noticed",
-    until="each client's next operation on a node. Other nodes are excused until the node that ended has restarted",
+    until="the next operation of each client on each node. The other nodes are also excused until the restart of "
+    f"the node that ended, plus the restart time, plus {EXIT_LAG_S} s",
 )
 
 # -- the design
@@ -317,7 +318,8 @@ NO_FAILOVER = Excuse(
 SHARDS = Excuse(
     "shards",
     what="several nodes claim to lead",
-    because="the adapter sets `serves_with_majority`; with terms or `failover_s = 0`, `has_unique_terms = False`",
+    because="the adapter sets `serves_with_majority` to either value; with terms or `failover_s = 0`, it also has "
+    "`has_unique_terms = False`",
     nodes=_ALL,
     since=_START,
     until=_END,

@@ -1,6 +1,6 @@
 """Finds the exceptions that the runtimes of Python, Java, Go, Rust and Node print to a node's log, and its errors.
 
-A server may survive them, or log one that it has handled. So they are evidence for a report, and change no verdict.
+A server may survive them, or log one that it has handled. So only one that ends its process can change a verdict.
 """
 
 from __future__ import annotations
@@ -36,6 +36,16 @@ _ERROR_LINE = re.compile(
 _NUMBERED_WORD = re.compile(r"\b\w*\d\w*")
 _FRAME = re.compile(r"\s+(?:at |File \"|\.\.\. \d|raise |/\S+:\d)")
 _USAGE = re.compile(r"(?i)\s*(?:usage\b|options:|flags:)")
+
+
+def ends_with_mistake(output: Sequence[str]) -> bool:
+    """Return whether the last line of an output is an exception of Python that only wrong code raises.
+
+    >>> ends_with_mistake(["OSError: No space left", "TypeError: no operand", ""]), ends_with_mistake(["OSError: x"])
+    (True, False)
+    """
+    last = next(filter(str.strip, reversed(output)), "")
+    return last.startswith(("AttributeError:", "NameError:", "TypeError:", "UnboundLocalError:"))
 
 
 def error_lines(output: Sequence[str]) -> list[str]:

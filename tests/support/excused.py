@@ -100,3 +100,14 @@ class PromotedStandby(Fixed):
     def write(self, db, key, value):
         self.leaders = (1, 2)
         super().write(db, key, value)
+
+
+class SecondLeader(splitbrain.System):
+    """The same with failovers. It declares nothing about majorities."""
+
+    port, node_count, failover_s, bugs, leaders = 7000, 3, 0.5, "none", (1,)
+    start, connect, status, read, leads = Led.start, Led.connect, Led.status, Led.read, Led.leads
+
+    def write(self, db, key, value):
+        self.leaders = (1, 2)
+        Abd.write(self, db, key, value)

@@ -9,6 +9,7 @@ Each switch has a window in seconds since the node's first request of the load, 
     needs-all  needs the answers of all nodes
     exits      exits with an error, once
     sulks      refuses all clients after a failed write or sync, instead of exiting
+    blunders   raises a `TypeError` after a failed write or sync
     notices    exits once, with the words of a node that has found its clock to be wrong
 """
 
@@ -46,6 +47,8 @@ def save_or_sulk(changes):
         save(changes)
         base.journal.write(b" ")  # fails if that write was cut short
     except OSError:
+        if is_on("blunders"):
+            raise TypeError("the handler is wrong") from None
         if not is_on("sulks"):
             raise
         has_failed_disk = True

@@ -18,6 +18,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from splitbrain.harness.clusters.logged_exceptions import ends_with_mistake
 from splitbrain.harness.clusters.real import lock_files
 from splitbrain.harness.clusters.real.assertions import ServerAssertions
 from splitbrain.harness.clusters.real.events import EventStream
@@ -120,6 +121,8 @@ class Supervisor:
             cause = "signal"
         elif has_logged_skew:
             cause = "clock-skew"
+        elif node.faults_at() == ("disk-error",) and ends_with_mistake(node.latest_output()):
+            cause = "mistake"  # in the code that handles that error
         else:
             cause = "status"
 

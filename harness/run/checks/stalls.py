@@ -267,16 +267,18 @@ class Stalls:
     def _of_node(self, node: str, stretches: Sequence[_Stretch]) -> Iterator[Stall]:
         """Yield the stalls in which this healthy follower served no request, while another follower did (rule 3)."""
         successes_ns = sorted(request.end_ns for request in self._requests if request.served_by == node)
-        failures = [request for request in self._requests if node in request.errors]
-        for stretch in stretches:
-            periods = [period for period in stretch if node in period.nodes]
-            if not periods:
-                continue
-            if any(node in period.leaving for period in periods):  # a removed node need not serve
-                continue
+        # A node that an adapter's fault may have removed is excused once it has served for the last time.
+        removed_ns = min(
+            (grant.from_ns for grant in self.granted.removed if node in grant.nodes), default=NEVER_NS
+        )
+        gone_ns = max([removed_ns, *successes_ns[-1:]])
+        failures = [
+            request for request in self._requests if node in request.errors and request.start_ns < gone_ns
+        ]
+        for periods in _times_as_member(node, stretches):
             for series in self._series_in(periods, failures, successes_ns):
                 stall = self._stall_of(series, "node", periods, [node])
-                if stall is None or self._has_left(node, series, successes_ns):
+                if stall is None:
                     continue
                 # In some systems only the leader serves. So a node is compared only with peers in the same role.
                 leaders = _leaders_during(stall, self._leaderships)
@@ -289,12 +291,6 @@ class Stalls:
                 serving = {request.served_by for request in first_half if request.served_by is not None}
                 if serving - leaders:  # another follower served
                     yield stall
-
-    def _has_left(self, node: str, series: _Series, successes_ns: Sequence[int]) -> bool:
-        """Return whether an adapter's fault may have removed a node, and it has not served since these failures."""
-        end_ns = series.failed[-1].start_ns
-        is_gone = not successes_ns or successes_ns[-1] < end_ns
-        return is_gone and node in excuses.nodes_excused(self.granted.removed, end_ns)
 
     def _series_in(
         self, periods: Sequence[Period], failures: Sequence[Request], successes_ns: Sequence[int]
@@ -395,7 +391,11 @@ class Stalls:
 
     def excuses_of_nodes(self) -> Iterator[Grant]:
         """Yield the excuses of the single nodes that have stopped serving for longer than `least_bound_s`."""
-        for grant in (*self.granted.unwell, *self.granted.removed):
+        grants = [*self.granted.unwell, *self.granted.removed]
+        if self._adapter and self._has_every_node_served():
+            nodes = self._record.nodes
+            grants += [Grant(time.doubt, nodes, time.start_ns, time.end_ns) for time in self.doubtful]
+        for grant in grants:
             requests = _started_between(self._requests, grant.from_ns, grant.until_ns)
             for node in grant.nodes:
                 own = [request for request in requests if request.served_by == node or node in request.errors]
@@ -480,6 +480,14 @@ def _untimed_recovery_s(system: Driver, record: RunRecord, design: Design) -> fl
     if lacks_failover_time or (lacks_restart_time and not design.failover_s):
         return system.service.ready_timeout_s
     return 0.0
+
+
+def _times_as_member(node: str, stretches: Sequence[_Stretch]) -> Iterator[list[Period]]:
+    """Yield the parts of the stretches in which a node was healthy, and had not been asked to leave."""
+    for stretch in stretches:
+        for is_member, periods in groupby(stretch, key=lambda period: node in period.nodes - period.leaving):
+            if is_member:
+                yield list(periods)
 
 
 def _is_served_by(node: str, request: Request) -> bool:

@@ -302,6 +302,17 @@ COMPACTIONS = tuple(
         ),
         pytest.param(System("garbles=2.5-4", COMPACTIONS[:1], seconds=6), "undecodable-value", id="no exit"),
         pytest.param(System("busy=7-14@3", (DISK_ERROR,), seconds=16), NODE_STALL, id="a new process"),
+        pytest.param(System("blunders=0-99", (DISK_ERROR,), seconds=6), CRASH, id="a mistake in a handler"),
+        pytest.param(
+            System("busy=2-99@3", (of_adapter(10, 11, "retire"),), seconds=12, options=("--via", "own")),
+            NODE_STALL,
+            id="before a removal",
+        ),
+        pytest.param(
+            System(adapter="SecondLeader", seconds=3, options=("--fault", "none")),
+            "undeclared-design",
+            id="a second leader",
+        ),
         pytest.param(System("busy=7-99", (DAMAGE,), seconds=8), "not-recovered", id="an intact majority"),
         pytest.param(System(adapter="PromotedStandby", **NO_FAULTS), "undeclared-design", id="a late claim"),
         pytest.param(

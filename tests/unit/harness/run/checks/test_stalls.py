@@ -176,6 +176,13 @@ def test_the_wait_for_a_follower_excuses_no_stall_of_a_new_leader(silent, electi
     assert anomalies(progress(outage, (20, 35, kill), events=elections, give_up_s=5)) == ["updates stall"]
 
 
+@pytest.mark.parametrize(("joined_s", "names"), [(12, ["a node stalls"]), (35, [])])
+def test_a_removed_node_must_serve_once_it_has_joined(joined_s, names):
+    request = NodeEvent(10, "n1", "member-request", {"action": "remove", "member": "n2"})
+    events = [request, NodeEvent(joined_s, "n2", "joined")]
+    assert anomalies(progress(lambda at_s, _, node: at_s > 10 and node == "n2", events=events)) == names
+
+
 def test_a_node_that_may_have_left_does_not_count():
     request = NodeEvent(10, "n1", "member-request", {"action": "remove", "member": "n2"})
     assert not anomalies(progress(outage, (19, 35, KILL), events=[request]))
