@@ -190,7 +190,7 @@ POOR_LINKS = Excuse(
     what="a stall",
     because="messages were delayed or lost",
     nodes=_ALL,
-    since=_INJECTION,
+    since="its injection. A delay counts only above a tenth of the failover time, or of the clients' timeout",
     until=f"the arrival of the last delayed message, {_LIMIT}",
 )
 SLOW_NODE = Excuse(
@@ -255,7 +255,7 @@ NO_PERSISTENCE = Excuse(
     because="a node was killed, and the adapter has `persists_data = False`",
     nodes=_ALL,
     since="the first kill",
-    until="the end of the load; the system must still recover",
+    until="the end of the run. Every node must still be ready, and reads and writes must succeed at some node",
 )
 TOTAL_OUTAGE = Excuse(
     "total-outage",
@@ -263,7 +263,7 @@ TOTAL_OUTAGE = Excuse(
     because="the majority was lost, and the adapter has `total_outage_needs_operator = True`",
     nodes=_ALL,
     since="that loss",
-    until="the end of the load; the system must still recover",
+    until="the end of the run. Every node must still be ready, and reads and writes must succeed at some node",
 )
 NO_LIMIT = Excuse(
     "no-limit",

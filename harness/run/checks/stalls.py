@@ -23,7 +23,8 @@ Rules
     2. It begins with a request that fails, after one of that kind has succeeded. It lasts only while requests keep
        failing at every healthy node, because clients may be waiting for a node that is cut off.
     3. A node stalls only if every node served before the first fault, and a peer that does not lead serves meanwhile.
-       A shard, whose keys no other node serves, never stalls, unless any majority was promised to serve.
+       If all its peers lead, any of them will do. A shard, whose keys no other node serves, never stalls, unless any
+       majority was promised to serve.
     4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away. If those
        times are unknown, a fault gets as long as a new cluster. Any system must serve while all nodes are healthy.
     5. Unless the bound is declared, it also allows for the time in which the system gives up on a silent follower, in
@@ -291,6 +292,13 @@ class Stalls:
                 serving = {request.served_by for request in first_half if request.served_by is not None}
                 if serving - leaders:  # another follower served
                     yield stall
+                elif serving and self._is_only_follower(node, leaders):
+                    yield stall
+
+    def _is_only_follower(self, node: str, leaders: Collection[str]) -> bool:
+        """Return whether all other nodes lead, and this one never has. It has then served as a follower itself."""
+        has_led = any(leadership.node == node for leadership in self._leaderships)
+        return not has_led and len(leaders) == len(self._record.nodes) - 1
 
     def _series_in(
         self, periods: Sequence[Period], failures: Sequence[Request], successes_ns: Sequence[int]

@@ -313,6 +313,11 @@ COMPACTIONS = tuple(
             "undeclared-design",
             id="a second leader",
         ),
+        pytest.param(
+            System("busy=2-9@3", adapter="Shards", seconds=11, options=("--fault", "none", "--via", "own")),
+            NODE_STALL,
+            id="the only follower",
+        ),
         pytest.param(System("busy=7-99", (DAMAGE,), seconds=8), "not-recovered", id="an intact majority"),
         pytest.param(System(adapter="PromotedStandby", **NO_FAULTS), "undeclared-design", id="a late claim"),
         pytest.param(
