@@ -212,7 +212,7 @@ FAILOVER = Excuse(
 BACKOFF = Excuse(
     "backoff",
     what="a stall",
-    because="a node was away, or a row above excused all nodes, and peers may wait as long before they retry",
+    because="a node was away, slow or behind a faulty link, and its peers may wait as long before they retry",
     nodes=_ALL,
     since="the end of that time",
     until=f"as long again as it lasted, at most {BACKOFF_S_MAX} s, {_LIMIT}",
