@@ -184,6 +184,7 @@ def test_a_store_without_a_leader_restarts_before_the_final_reads(name, code, cl
     ]
     (tmp_path / "faults.json").write_text(json.dumps(faults))
     flags = "--cluster=virtual --seed=1 --rate=20 --op-timeout=1000 --failover=0 --restart=1 --time-limit=3"
+    flags += " --option=delete=false --option=scan=false"  # the timeline must show a write
     result = cli(
         "run", f"--system={twins.__file__}:{name}", *flags.split(), "--fault-plan=faults.json", cwd=tmp_path
     )

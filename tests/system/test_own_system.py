@@ -91,7 +91,11 @@ def test_replay_and_shrink_share_the_machine(run, cli, tmp_path):
     done = cli("shrink", results["run_dir"], "--budget", "15", "--jobs", "3", "--json", cwd=tmp_path)
     shrunk = json.loads(done.stdout.splitlines()[-1])
     assert (done.returncode, shrunk["operations"] < results["ops"]) == (1, True), done.stderr
-    assert set((tmp_path / "store").iterdir()) - before == {tmp_path / shrunk["run_dir"]}
+    kept = set((tmp_path / "store").iterdir()) - before
+    kept.remove(tmp_path / shrunk["run_dir"])
+    # An attempt stays only if it is the first with another failure, such as a lost write in place of a stale read.
+    assert len(kept) <= 2
+    assert all(splitbrain.read_run(run_dir).valid == "invalid" for run_dir in kept)
 
 
 @pytest.mark.long

@@ -36,7 +36,7 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
             first_claims.pop(period.node, None)
     last_claims = dict.fromkeys(record.recovery.last_claims if record.recovery else ())
     is_fixed = has_fixed_primary(run.system.adapter, run.config)
-    if len(last_claims) < 2:
+    if len(last_claims) < 2 and not record.violations:  # or else `invariants` reports the second leader
         last_claims = dict.fromkeys(_lasting_claims(record, is_fixed=is_fixed))
     for claims in (first_claims, last_claims):
         if message := undeclared_shards(
