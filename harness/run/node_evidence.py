@@ -102,7 +102,7 @@ class NodeEvidence:
         gets_updates: dict[str, bool | None] = dict.fromkeys(replicas)
         if replicas:
             level = await cluster.level_with(serving)
-            gets_updates |= {node: True for node in replicas if node in level}
+            gets_updates |= dict.fromkeys(level.intersection(replicas), True)
 
         def unproven() -> list[str]:
             return [node for node in replicas if node in errors and not gets_updates[node]]
@@ -117,8 +117,8 @@ class NodeEvidence:
 
         silent = {}
         for node, error in errors.items():
-            # If no client was refused, only a replica without updates is worth a word.
-            if error not in (NO_CLIENT_ROLE, SERVED_ELSEWHERE) or node in unproven():
+            has_refused_client = error not in (NO_CLIENT_ROLE, SERVED_ELSEWHERE)
+            if has_refused_client or node in unproven():
                 silent[node] = SilentNode(error, gets_updates.get(node), is_replica=node in replicas)
         return silent
 

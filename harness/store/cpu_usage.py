@@ -13,7 +13,7 @@ CLIENTS, HARNESS = "the clients' process", "the process of splitbrain"
 
 
 class CpuUsage(NamedTuple):
-    """What a group of processes got in an interval.
+    """The CPU use and the waits of a group of processes in an interval.
 
     Attributes:
         used_s: the CPU time of all its threads together.

@@ -95,7 +95,7 @@ class AllPrimaries(AllLead):
 
 
 class PromotedStandby(Fixed):
-    """n2 claims to lead too, once the load is under way."""
+    """n2 claims to lead too, after the first write."""
 
     def write(self, db, key, value):
         self.leaders = (1, 2)
@@ -103,7 +103,7 @@ class PromotedStandby(Fixed):
 
 
 class SecondLeader(splitbrain.System):
-    """The same with failovers. It declares nothing about majorities."""
+    """A system with failovers, whose n2 claims to lead after the first write. It declares nothing about majorities."""
 
     port, node_count, failover_s, bugs, leaders = 7000, 3, 0.5, "none", (1,)
     start, connect, status, read, leads = Led.start, Led.connect, Led.status, Led.read, Led.leads

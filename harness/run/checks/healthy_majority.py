@@ -113,18 +113,13 @@ def healthy_periods(
     down_times = list(downtimes(record))
     leave_times = list(leaving_times(record))
     member_changes_ns = {fault.start_ns for fault in faults if fault.changes_members}
-    changes_ns = {at_ns for fault in faults for at_ns in (fault.start_ns, fault.stop_ns)}
-    for absence in (*down_times, *leave_times):
-        changes_ns.update((absence.start_ns, absence.end_ns))
-    for grant in (*granted.of_cluster, *granted.unwell, *granted.removed):
-        changes_ns.update((grant.from_ns, grant.until_ns))
-    cuts_ns = sorted(at_ns for at_ns in changes_ns if 0 < at_ns < end_ns)
+    slices = _slices(faults, [*down_times, *leave_times], granted, end_ns)
 
     waiting = sorted(faults, key=lambda fault: fault.start_ns, reverse=True)  # the next to begin is the last
     active: list[_InjectedFault] = []
     backoff_ns = dict.fromkeys(record.nodes, 0)
     previous_nodes: frozenset[str] = frozenset()  # those of the previous slice, if it was a period
-    for start_ns, stop_ns in pairwise([0, *cuts_ns, end_ns]):
+    for start_ns, stop_ns in slices:
         while waiting and waiting[-1].start_ns <= start_ns:
             active.append(waiting.pop())
         active = [fault for fault in active if start_ns < fault.stop_ns]
@@ -135,7 +130,9 @@ def healthy_periods(
         healthy = connected - nodes_excused(granted.unwell, start_ns)
         leaving = _absent_at(leave_times, start_ns)
         uncertain = leaving | nodes_excused(granted.removed, start_ns)
-        if not promise.survives_outage and not _is_majority(healthy, uncertain, record.nodes):
+        has_majority = _is_majority(healthy, uncertain, record.nodes)
+        are_enough = has_majority and not promise.needs_all  # without the unwell nodes
+        if not promise.survives_outage and not has_majority:
             yield Doubtful(start_ns, end_ns, excuses.TOTAL_OUTAGE)
             return
 
@@ -148,12 +145,13 @@ def healthy_periods(
             doubt = excuses.NEEDS_ALL
         elif any(fault.is_hold for fault in active):
             doubt = excuses.SLOW_NODE  # a node with a suspended thread is neither healthy nor down
-        elif healthy != connected and (
-            promise.needs_all or not _is_majority(healthy, uncertain, record.nodes)
-        ):
+        elif healthy != connected and not are_enough:
             doubt = granted.why_unwell(start_ns)
-        reachable = connected if doubt is None else frozenset()
-        doubt = doubt or granted.of_cluster_at(start_ns)
+
+        reachable: frozenset[str] = frozenset()
+        if doubt is None:  # an excuse of the whole cluster, such as a wrong clock, makes no node unreachable
+            reachable = connected
+            doubt = granted.of_cluster_at(start_ns)
 
         if doubt is None:
             is_first_or_after_gap = not previous_nodes
@@ -174,6 +172,21 @@ def healthy_periods(
                 backoff_ns[node] = max(0, allowance_ns - length_ns)
             else:
                 backoff_ns[node] = min(allowance_ns + length_ns, 10**9 * excuses.BACKOFF_S_MAX)
+
+
+def _slices(
+    faults: Sequence[_InjectedFault], absences: Sequence[Absence], granted: StallExcuses, end_ns: int
+) -> Iterator[tuple[int, int]]:
+    """Cut the time up to `end_ns` wherever a fault, an absence or an excuse begins or ends. Return the pieces."""
+    changes_ns: set[int] = set()
+    for fault in faults:
+        changes_ns.update((fault.start_ns, fault.stop_ns))
+    for absence in absences:
+        changes_ns.update((absence.start_ns, absence.end_ns))
+    for grant in (*granted.of_cluster, *granted.unwell, *granted.removed):
+        changes_ns.update((grant.from_ns, grant.until_ns))
+    cuts_ns = sorted(at_ns for at_ns in changes_ns if 0 < at_ns < end_ns)
+    return pairwise([0, *cuts_ns, end_ns])
 
 
 def _is_majority(healthy: frozenset[str], uncertain: frozenset[str], nodes: Sequence[str]) -> bool:
