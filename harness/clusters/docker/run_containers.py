@@ -56,6 +56,7 @@ RUN_LABEL = "splitbrain.run"
 #: Set to the run's name in each container, so that the container's processes can be recognized in /proc.
 RUN_VARIABLE = "SPLITBRAIN_RUN"
 VISIBLE_TIMEOUT_S = 1.0  # how long to wait for `RUN_VARIABLE` to appear in /proc after a start
+EXIT_KNOWN_TIMEOUT_S = 5.0  # how long the engine may report a container as running after its processes have ended
 HARNESS_HOST_NUMBER = 253  # the last byte of the address of the container in which the harness runs
 LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
 IDLE = ("sleep", "infinity")  # the command of a container that exists only for `docker exec`
@@ -300,8 +301,10 @@ class RunContainers:
 
     def how_it_ended(self, node: str) -> str:
         """Describe why a container is not running, in words that can follow "its container, "."""
-        state = self._state(node)
-        if state is None:
+        deadline_s = time.monotonic() + EXIT_KNOWN_TIMEOUT_S
+        while (state := self._state(node)) and state["Running"] and time.monotonic() < deadline_s:
+            time.sleep(0.02)
+        if state is None or state["Status"] in ("removing", "dead"):  # a removal first kills the container
             return "which was removed externally"
         return f"exit code {state['ExitCode']}" + (" (out of memory)" if state.get("OOMKilled") else "")
 

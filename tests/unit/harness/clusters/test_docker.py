@@ -266,6 +266,23 @@ def test_an_engine_that_hangs_is_asked_only_once():
     assert client.networks.create.call_count == 1
 
 
+@pytest.mark.parametrize(
+    ("last_status", "words"), [("removing", "which was removed externally"), ("exited", "exit code 137")]
+)
+def test_the_engine_may_be_slow_to_say_how_a_container_ended(last_status, words):
+    states = iter(
+        [
+            {"Status": "running", "Running": True, "ExitCode": 0},
+            {"Status": last_status, "Running": False, "ExitCode": 137},
+        ]
+    )
+    container = mock.Mock(attrs={})
+    container.reload = lambda: container.attrs.update(State=next(states))
+    containers = RunContainers(mock.Mock(**{"containers.create.return_value": container}))
+    containers.create("n1", "image", ["server"])
+    assert containers.how_it_ended("n1") == words
+
+
 def test_containers_leave_their_network_one_at_a_time(monkeypatch):
     """Docker before 20.10.27 can deadlock otherwise."""
     containers, threads = [mock.Mock(labels={}) for _ in range(5)], []
