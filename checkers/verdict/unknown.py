@@ -44,9 +44,9 @@ REASONS = {
         "run on a less busy machine, or with fewer `--jobs`",
     ),
     "unconfirmed-stall": Reason(
-        "a healthy majority stalled, but perhaps because of a busy machine that could not be measured, or of a later "
-        "fault of the adapter",
-        "run on a less busy machine, or with more time between faults; on Linux, replay with `--cluster virtual`",
+        "healthy nodes stalled, but the run cannot show that the system has exceeded its limit",
+        "raise `--rate`, allow more time between faults, or use a less busy machine, as the check says; on Linux, replay "
+        "with `--cluster virtual`",
     ),
     "no-failover": Reason(
         "faults hit the leader, but no other node took over",

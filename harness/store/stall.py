@@ -26,6 +26,7 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
         basic_check: the name of its run, if that was a basic check: one with fixed faults, and not random ones.
         give_up_s: the part of the bound in which the system gives up on a silent node; None if that cannot explain
             the stall, or the bound is declared.
+        possible_s: how long it may have lasted, if too few requests leave open whether it exceeded the bound.
     """
 
     kind: str
@@ -37,6 +38,7 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
     seed: int | None = None
     basic_check: str = ""
     give_up_s: float | None = None
+    possible_s: float | None = None
 
     @property
     def seconds(self) -> float:
@@ -44,7 +46,11 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
 
     @property
     def is_violation(self) -> bool:
-        return self.bound_s is not None and self.seconds > self.bound_s
+        return self.bound_s is not None and self.seconds > self.bound_s and self.possible_s is None
+
+    @property
+    def may_be_violation(self) -> bool:
+        return self.is_violation or self.possible_s is not None
 
     def lines(self) -> tuple[str, ...]:
         """Return the evidence of a violation: what happened, and after which fault."""

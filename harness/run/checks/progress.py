@@ -12,6 +12,7 @@ The first of these cases that applies gives the result:
     four transfers of leadership were accepted, and none happened             invalid
     that stall, if starvation was not measured, and polls were late           unknown: the machine may have been busy
     that stall, of which a later fault of the adapter was active for 3 s      unknown: it may have prolonged the stall
+    a stall of 9 s, with 11 s between the successes around it                 unknown: too few requests to tell
     that stall, or that phase, while the nodes or the clients were starved    unknown: starved
     the run had the phase                                                     valid
     otherwise                                                                 the run has no such check
@@ -42,7 +43,7 @@ from splitbrain.harness.run.checks.effect import Span, spans_in, spans_of
 from splitbrain.harness.run.checks.exercise import Disruption, Exercise
 from splitbrain.harness.run.checks.findings import IgnoredTransfers, NoProgress
 from splitbrain.harness.run.checks.outages import OUTAGE_S_MIN, Outages
-from splitbrain.harness.run.checks.stalls import Request, Stalls, requests_of
+from splitbrain.harness.run.checks.stalls import NEAR_MISS_SHARE, Request, Stalls, requests_of
 from splitbrain.harness.run.checks.starvation import Starvation, Symptom
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.failure import LIVENESS, STALL, Failure
@@ -59,7 +60,7 @@ POLL_GAP_S_MAX = 3.5  # each node answered polls of its status this often
 LATE_S_MAX = 0.5  # and no request ended this long after its timeout
 REMEDY = "if the system may need that long, raise --liveness-bound, or set stall_bound_s in its adapter"
 LATER_FAULTS = "later faults of the adapter may have prolonged it; give the system more time between faults"
-NEAR_MISS_SHARE = 0.5  # of its bound; a longer stall is named beside the longest outage
+TOO_FEW_REQUESTS = "it may have lasted {:.1f} s, from one success to the next; raise --rate to find out"
 #: The words for each kind of disruption, and what it counts.
 _DISRUPTIONS = {
     Disruption.FAILED_TRANSFER: ("{} of leadership failed in a healthy cluster", "transfer"),
@@ -134,7 +135,7 @@ class Progress:
 
     def depends_on_follower_wait(self) -> bool:
         """Whether the check does not pass, and a stall exceeds a bound that would grow with that wait."""
-        may_grow = any(stall.is_violation and stall.give_up_s is not None for stall in self._stalls)
+        may_grow = any(stall.may_be_violation and stall.give_up_s is not None for stall in self._stalls)
         return may_grow and any(check.valid != "valid" for check in self.check())
 
     def check(self) -> tuple[Check, ...]:
@@ -144,7 +145,8 @@ class Progress:
         if phase_check is not None and phase_check.valid == "invalid":
             return (phase_check,)
 
-        too_long = list(self._violations())
+        suspects = list(self._suspects())
+        too_long = [stall for stall in suspects if stall.is_violation]
         violations = [stall for stall in too_long if not self._may_be_due_to_later_faults(stall)]
         certain = [stall for stall in violations if self._has_kept_pace(stall)]
         findings: list[Finding] = [*certain]
@@ -163,11 +165,11 @@ class Progress:
             # This is the advice itself if the virtual cluster works on this machine, and else why it does not.
             advice = availability.advice_for("virtual", "replay it with --cluster virtual")
             doubt = f"polls or clients were late too, so the machine may be at fault; {advice}"
-            return (Check(LIVENESS, "unknown", (*violations[0].lines(), doubt), code="unconfirmed-stall"),)
+            return (_unconfirmed(violations[0], doubt),)
         if too_long:
-            return (
-                Check(LIVENESS, "unknown", (*too_long[0].lines(), LATER_FAULTS), code="unconfirmed-stall"),
-            )
+            return (_unconfirmed(too_long[0], LATER_FAULTS),)
+        if suspects:
+            return (_unconfirmed(suspects[0], TOO_FEW_REQUESTS.format(suspects[0].possible_s)),)
         if starved := next(filter(self._is_starved, self._stalls), None):
             check = Check(LIVENESS, "invalid", starved.lines())
             return (self._starvation.excused(check, [self._starvation.of_stall(starved)]),)
@@ -185,7 +187,7 @@ class Progress:
         )
 
     def _is_starved(self, stall: Stall) -> bool:
-        return stall.is_violation and self._starvation.explains([self._starvation.of_stall(stall)])
+        return stall.may_be_violation and self._starvation.explains([self._starvation.of_stall(stall)])
 
     def _may_be_due_to_later_faults(self, stall: Stall) -> bool:
         """Return whether a stall is within its bound, apart from the adapter's faults that it had to wait out."""
@@ -193,16 +195,17 @@ class Progress:
         active_s = self._search.granted.ns_under_lasting_faults(*times_ns) / 1e9
         return stall.bound_s is not None and stall.seconds - active_s <= stall.bound_s
 
-    def _violations(self) -> Iterator[Stall]:
-        """Yield the stalls that exceed their bound, except those that are starved or reported in another way."""
+    def _suspects(self) -> Iterator[Stall]:
+        """Yield the stalls that may exceed their bound, except those that are starved or reported in another way."""
         recovery = self._record.recovery
         has_failed_to_recover = recovery is not None and recovery.is_stuck
         if self._starvation.explains(self._starvation.of_recovery()):  # that check then blames nothing
             has_failed_to_recover = False
-        too_long = [stall for stall in self._stalls if stall.is_violation and not self._is_starved(stall)]
-        for position, stall in enumerate(too_long):
+        suspects = [stall for stall in self._stalls if stall.may_be_violation and not self._is_starved(stall)]
+        suspects.sort(key=lambda stall: not stall.is_violation)  # so that a doubt hides no violation
+        for position, stall in enumerate(suspects):
             # One outage may stall updates, reads and single nodes. Only the first of these is reported.
-            if any(_overlap(stall, other) for other in too_long[:position]):
+            if any(_overlap(stall, other) for other in suspects[:position]):
                 continue
             # At `lost_ns` the harness lost its connection to a host, which killed the node there. From then on, the
             # majority may not have been healthy.
@@ -305,6 +308,10 @@ class Progress:
                 outcome = "no request failed there"
             lines.append(f"{', '.join(nodes)}{role}: {outcome}")
         return lines
+
+
+def _unconfirmed(stall: Stall, doubt: str) -> Check:
+    return Check(LIVENESS, "unknown", (*stall.lines(), doubt), code="unconfirmed-stall")
 
 
 def _overlap(stall: Stall, other: Stall) -> bool:

@@ -31,6 +31,8 @@ Rules
        the case that was measured (`harness.run.silent_follower`): the leader stays, and the same requests wait.
        That happens only once: an update that succeeds after half of that time shows that it is over.
     6. If an adapter's fault may have caused it, it begins only when that fault is over.
+    7. Requests only sample it: above, it may have lasted from 18 s to 34 s. If more than half of the bound was seen, and
+       the rest could exceed it, the stall is neither a violation nor a pass.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import cache, partial
-from itertools import groupby
+from itertools import groupby, pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -67,6 +69,10 @@ DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a l
 #: A pause between two requests is long if it exceeds this share of the bound: the clients have stopped trying, so the
 #: series ends. The share is chosen so that the usual pause before the final reads is not long.
 PAUSE_SHARE = 0.4
+#: Under a short bound, a long pause may merely be the time that a rejected client stays away. Up to this length, it
+#: leaves open whether the stall went on.
+DOUBTFUL_PAUSE_NS = 4 * 10**9
+NEAR_MISS_SHARE = 0.5  # of its bound; a longer stall is a near miss
 TOGETHER_NS = 300_000_000  # two faults that begin within this time are named together
 FAILURES_MIN = 2  # a stall needs so many failed requests at each of its nodes
 ONSET_NS_MAX = 2 * 10**9  # a request that began this long before a fault did not fail because of it
@@ -98,11 +104,15 @@ class _Series(NamedTuple):
 
     Attributes:
         failed: the requests, by their start; at least one.
+        since_ns: the time of the previous success, or the start of the stretch if that came later.
         over_by_ns: the time of the next success, or the end of the stretch if that came first.
+        has_gaps: it spans long pauses, as an exception, and so can only raise a doubt.
     """
 
     failed: list[Request]
+    since_ns: int
     over_by_ns: int
+    has_gaps: bool = False
 
 
 class Bound(NamedTuple):
@@ -204,6 +214,8 @@ class Stalls:
         # A function from the nodes' backoff to the bound, both in seconds.
         self._bound_s = cache(partial(replication.stall_bound_s, system, config, startup_s=startup_s))
 
+        self._long_pause_ns = 1e9 * PAUSE_SHARE * self._bound_s(0.0)  # of the bound without any backoff
+        self._doubtful_pause_ns = max(self._long_pause_ns, DOUBTFUL_PAUSE_NS)
         self._untimed_recovery_s = _untimed_recovery_s(system, record, self.design)
 
         self.expectation = _expectation_of(system, config, record, self.design)
@@ -315,19 +327,18 @@ class Stalls:
             if earlier_successes > 0:  # before the first success, the servers may still be loading
                 by_earlier_successes[earlier_successes].append(request)
 
-        long_pause_ns = 1e9 * PAUSE_SHARE * self._bound_s(0.0)  # the bound without any backoff
         for earlier_successes, requests in by_earlier_successes.items():
+            since_ns = max(periods[0].start_ns, successes_ns[earlier_successes - 1])
             over_by_ns = periods[-1].end_ns
             if earlier_successes < len(successes_ns):
                 next_success_ns = successes_ns[earlier_successes]
                 over_by_ns = min(over_by_ns, next_success_ns)
-            failed: list[Request] = []
-            for request in requests:
-                if failed and request.start_ns - failed[-1].end_ns > long_pause_ns:
-                    yield _Series(failed, over_by_ns)
-                    failed = []
-                failed.append(request)
-            yield _Series(failed, over_by_ns)
+            for failed in _split_at_pauses(requests, self._doubtful_pause_ns):
+                parts = _split_at_pauses(failed, self._long_pause_ns)
+                for part in parts:
+                    yield _Series(part, since_ns, over_by_ns)
+                if len(parts) > 1:
+                    yield _Series(failed, since_ns, over_by_ns, has_gaps=True)
 
     def _stall_of(
         self, series: _Series, kind: str, periods: Sequence[Period], nodes: Collection[str]
@@ -345,14 +356,15 @@ class Stalls:
             # After the last attempt at this node, the node may have been able to serve (rule 2).
             end_ns = min(end_ns, failed_there[-1].start_ns)
             onset_ns = max(onset_ns, failed_there[FAILURES_MIN - 1].end_ns)
-        start_ns = self.granted.after_adapter_faults(start_ns, min(onset_ns, start_ns + ONSET_NS_MAX))
+        onset_ns = min(onset_ns, start_ns + ONSET_NS_MAX)
+        start_ns = self.granted.after_adapter_faults(start_ns, onset_ns)
         if end_ns <= start_ns:
             return None
 
         period = _period_at(periods, start_ns)
         bound = self.bound_at(period, kind, start_ns, end_ns)
         stalled_nodes = nodes if kind == "node" else period.nodes
-        return Stall(
+        stall = Stall(
             kind=kind,
             nodes=tuple(sorted(stalled_nodes)),
             from_s=round(start_ns / 1e9, 3),
@@ -362,6 +374,34 @@ class Stalls:
             fault=self.fault_before(start_ns),
             seed=self._config.seed,
         )
+        if stall.is_violation and not series.has_gaps:
+            return stall
+
+        if bound.seconds is not None and stall.seconds > NEAR_MISS_SHARE * bound.seconds:  # rule 7
+            earliest_ns, latest_ns = self._possible_extent(series)
+            earliest_ns = self.granted.after_adapter_faults(earliest_ns, onset_ns)
+            # An earlier start has more of the backoff left.
+            earlier_bound = self.bound_at(_period_at(periods, earliest_ns), kind, earliest_ns, latest_ns)
+            possible_s = round((latest_ns - earliest_ns) / 1e9, 3)
+            if possible_s > max(bound.seconds, earlier_bound.seconds or 0.0):
+                return replace(stall, possible_s=possible_s)
+        return None if series.has_gaps else stall
+
+    def _possible_extent(self, series: _Series) -> tuple[int, int]:
+        """Return the times of the successes around a series, as far as the clients kept trying in between."""
+        first, last = series.failed[0], series.failed[-1]
+        earliest_ns = first.start_ns
+        if first.start_ns - series.since_ns <= self._doubtful_pause_ns:
+            earliest_ns = series.since_ns
+
+        # No client asks between the load and the final reads.
+        load_end_ms = 1000 * self._config.time_limit_s + self._record.waited_ms
+        if self._record.ending is not None:
+            load_end_ms = min(load_end_ms, self._record.ending.at_ms)
+        latest_ns = min(series.over_by_ns, max(last.start_ns, round(1e6 * load_end_ms)))
+        if latest_ns - last.end_ns > self._doubtful_pause_ns:
+            latest_ns = last.start_ns
+        return earliest_ns, latest_ns
 
     def bound_at(self, period: Period, kind: str, start_ns: int, end_ns: int) -> Bound:
         """Return the bound of a stall of this kind that begins within a period (rules 4 and 5)."""
@@ -387,7 +427,7 @@ class Stalls:
 
     def excuses_for_length(self, stall: Stall) -> Iterator[Grant]:
         """Yield what lets a stall that is no violation exceed `least_bound_s`."""
-        if stall.is_violation or stall.seconds <= self.least_bound_s:
+        if stall.may_be_violation or stall.seconds <= self.least_bound_s:
             return
         if stall.bound_s is None:
             excuse = excuses.NO_LIMIT
@@ -496,6 +536,16 @@ def _times_as_member(node: str, stretches: Sequence[_Stretch]) -> Iterator[list[
         for is_member, periods in groupby(stretch, key=lambda period: node in period.nodes - period.leaving):
             if is_member:
                 yield list(periods)
+
+
+def _split_at_pauses(requests: Sequence[Request], pause_ns: float) -> list[list[Request]]:
+    """Split sorted requests, at least one, wherever a longer pause than this lies between two of them."""
+    parts = [[requests[0]]]
+    for previous, request in pairwise(requests):
+        if request.start_ns - previous.end_ns > pause_ns:
+            parts.append([])
+        parts[-1].append(request)
+    return parts
 
 
 def _is_served_by(node: str, request: Request) -> bool:

@@ -41,6 +41,10 @@ class Patient(Db):
     stall_bound_s = 20
 
 
+class Prompt(Db):
+    stall_bound_s = 4
+
+
 class NeedsAll(Db):
     serves_with_majority = False
 
@@ -365,3 +369,48 @@ def test_the_raft_store_names_the_option_that_waives_its_limit(name, value):
 def test_any_design_must_serve_while_all_nodes_are_healthy(design):
     assert [check.valid for check in progress(outage, **design).check()] == ["invalid"]
     assert progress(outage, (19, 35, KILL), **design).check() == ()
+
+
+def verdicts(found):
+    return [check.code or check.valid for check in found.check()]
+
+
+@pytest.mark.parametrize("node", ["", "n3"])
+@pytest.mark.parametrize("from_s", [20 + sixth / 6 + 0.01 for sixth in range(6)])
+@pytest.mark.parametrize(
+    ("length_s", "allowed"),
+    [(8.9, [[]]), (10.01, [["unconfirmed-stall"], ["invalid"]]), (12, [["invalid"]])],
+)
+def test_no_stall_beyond_its_bound_passes_between_two_requests(node, from_s, length_s, allowed):
+    found = progress(lambda at_s, _f, asked: from_s <= at_s < from_s + length_s and node in ("", asked))
+    assert verdicts(found) in allowed
+
+
+def test_a_stall_that_may_be_too_long_says_how_long():
+    (check,) = progress(lambda at_s, _f, _node: 20.1 <= at_s < 30.2).check()
+    assert check.valid == "unknown"
+    assert (
+        check.lines[-1] == "it may have lasted 10.7 s, from one success to the next; raise --rate to find out"
+    )
+
+
+def test_a_doubt_about_updates_hides_no_stall_of_reads():
+    found = progress(lambda at_s, f, _node: 20.1 <= at_s < (30.2 if f == "write" else 35))
+    assert anomalies(found) == ["reads stall"]
+
+
+def test_the_pause_after_the_load_is_no_part_of_a_stall():
+    found = progress(
+        lambda at_s, *_: 20 <= at_s < 28, tries=lambda at_s, _: not 28 <= at_s < 31, time_limit_s=28
+    )
+    assert verdicts(found) == []
+
+
+@pytest.mark.parametrize(("to_s", "expected"), [(23, []), (27, ["unconfirmed-stall"])])
+def test_clients_that_seldom_return_to_a_node_hide_no_stall(to_s, expected):
+    found = progress(
+        lambda at_s, _f, node: node == "n3" and 20 <= at_s < to_s,
+        tries=lambda at_s, node: node != "n3" or not 20 <= at_s < to_s or at_s % 2 < 0.5,
+        adapter="Prompt",
+    )
+    assert verdicts(found) == expected
