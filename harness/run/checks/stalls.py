@@ -31,8 +31,8 @@ Rules
        the case that was measured (`harness.run.silent_follower`): the leader stays, and the same requests wait.
        That happens only once: an update that succeeds after half of that time shows that it is over.
     6. If an adapter's fault may have caused it, it begins only when that fault is over.
-    7. Requests only sample it: above, it may have lasted from 18 s to 34 s. If more than half of the bound was seen, and
-       the rest could exceed it, the stall is neither a violation nor a pass.
+    7. Requests only sample it: above, it may have lasted from 18 s to 34 s. If more than half of the bound was seen,
+       and the rest could exceed it, the stall is neither a violation nor a pass.
 """
 
 from __future__ import annotations
@@ -395,10 +395,8 @@ class Stalls:
             earliest_ns = series.since_ns
 
         # No client asks between the load and the final reads.
-        load_end_ms = 1000 * self._config.time_limit_s + self._record.waited_ms
-        if self._record.ending is not None:
-            load_end_ms = min(load_end_ms, self._record.ending.at_ms)
-        latest_ns = min(series.over_by_ns, max(last.start_ns, round(1e6 * load_end_ms)))
+        load_end_ns = round(1e9 * self._config.time_limit_s)
+        latest_ns = min(series.over_by_ns, max(last.start_ns, load_end_ns))
         if latest_ns - last.end_ns > self._doubtful_pause_ns:
             latest_ns = last.start_ns
         return earliest_ns, latest_ns
