@@ -1,4 +1,4 @@
-"""A load of register operations that reads what a node may have lost, before an update can hide the loss.
+"""A load that reads what a node may have lost, before an update can hide the loss.
 
 A plan cannot know which write will be the newest when a node is killed: faults come late, or wait for a trigger. So
 keys are changed during the run. Here n1 loses `k1 = 7` in its restart:
@@ -24,6 +24,9 @@ Rules
        rereads, for at most the time of a restart.
     6. In a run with faults, a write does not repeat the value that its key has, since its loss would not show.
 
+The workload says how to read a key (`workloads.REREADABLE`). A transaction may have several keys, and each of them is
+held and replaced on its own.
+
 The choices are stored with the run, so a replay is an ordinary `PlannedLoad`.
 """
 
@@ -35,9 +38,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import SCAN
+from splitbrain.harness.definition import workloads
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.model import turn_s
-from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.definition.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.definition.workloads.planning import finals
 from splitbrain.harness.definition.workloads.register import VALUES
 from splitbrain.harness.run.context import RunContext
@@ -58,13 +62,15 @@ class RereadingLoad(PlannedLoad):
 
     def __init__(self, plan: Plan) -> None:
         self._ops = list(plan.ops)  # as chosen; one that never began stays, so that a replay waits for it too
-        self._has_one_key = len({op.key for op in plan.ops if op.f != SCAN}) == 1
+        workload = workloads.REREADABLE[plan.config.workload]
+        self._read_of = partial(workload.read_of, settings=workloads.settings_of(plan.config))
+        keys = {key for op in plan.ops if op.f != SCAN for key in keys_of(op.f, op.key, op.value)}
+        self._has_one_key = len(keys) == 1
         self._recent_max = min(max(plan.config.keys, HELD_KEYS_MIN), HELD_KEYS_MAX)
         self._restart_ns = 1e9 * max(plan.config.restart_s or 0, turn_s(plan.config))
         self._recent: list[str] = []  # the keys of the latest acknowledged updates, the newest first
-        self._held: dict[
-            str, list[str]
-        ] = {}  # the nodes that must answer for each key, the next reread first
+        # The nodes that must answer for each key, the next reread first.
+        self._held: dict[str, list[str]] = {}
         self._disturbed_ns = -1
         self._is_reread_due = True
         self._stand_ins: dict[str, str] = {}
@@ -82,7 +88,10 @@ class RereadingLoad(PlannedLoad):
         del record
         final = plan.final
         if final:
-            final += tuple(PlannedOp(*op) for op in finals([*self._stand_ins.values()], plan.config))
+            reads = finals([*self._stand_ins.values()], plan.config)
+            final += tuple(
+                PlannedOp(at_us, worker, *self._read_of(key)) for at_us, worker, _, key, _ in reads
+            )
         return replace(plan, ops=tuple(self._ops), final=final, rereads_keys=False)
 
     def _hold_recent_keys(self, run: RunContext, node: str, has_started: bool) -> None:  # noqa: FBT001 - a callback
@@ -122,37 +131,48 @@ class RereadingLoad(PlannedLoad):
         key = next(iter(self._held))
         nodes = self._held[key] = self._held.pop(key)  # to the end, so that a key that fails blocks no other
         worker = next((worker for worker in idle if node_of(run, worker) in nodes), planned.worker)
-        return PlannedOp(planned.at_us, worker, "read", key)
+        return PlannedOp(planned.at_us, worker, *self._read_of(key))
 
     def _aim(self, run: RunContext, planned: PlannedOp, idle: Collection[int]) -> PlannedOp:
         """Return the operation to perform for a planned one that is no reread (rule 4)."""
         del run, idle
         if self._has_one_key or planned.f == SCAN:
             return planned
-        key = planned.key
+        return planned.with_keys(partial(self._key_in_place_of, is_read=planned.is_read))
+
+    def _key_in_place_of(self, key: str, *, is_read: bool) -> str:
+        """Return the stand-in of a held key, and any other key itself. Only an update creates a stand-in."""
         while key in self._held:  # a stand-in may be held too, but a new one is not
             if key not in self._stand_ins:
-                if planned.is_read:
+                if is_read:
                     break
                 self._stand_ins[key] = f"k{FIRST_STAND_IN + len(self._stand_ins)}"
             key = self._stand_ins[key]
-        return replace(planned, key=key)
+        return key
 
     async def _perform_one(self, run: RunContext, worker: Worker, op: PlannedOp) -> str:
         began_ns = run.cluster.now_ns()
         outcome = await worker.perform(op)
-        if op.f == "read":
-            self._note_read(node_of(run, op.worker), op.key, began_ns, worker.node, is_ok=outcome == "ok")
-        elif outcome == "ok" and not op.is_read:
-            self._values[op.key] = op.value[1] if op.f == "cas" else op.value
-            self._recent = [*dict.fromkeys((op.key, *self._recent))][: self._recent_max]
-            if began_ns <= self._disturbed_ns:  # the response may have been on its way
-                self._held.setdefault(op.key, [])
+        if (key := self._held_key_read_by(op)) is not None:
+            self._note_read(node_of(run, op.worker), key, began_ns, worker.node, is_ok=outcome == "ok")
+        elif outcome == "ok":
+            for key in op.updated_keys:
+                self._values[key] = op.value[1] if op.f == "cas" else op.value
+                self._recent = [*dict.fromkeys((key, *self._recent))][: self._recent_max]
+                if began_ns <= self._disturbed_ns:  # the response may have been on its way
+                    self._held.setdefault(key, [])
         return outcome
+
+    def _held_key_read_by(self, op: PlannedOp) -> str | None:
+        """Return the held key that an operation reads as a reread would. A read of a part may miss what was lost."""
+        for key in self._held:
+            if (op.f, op.key, op.value) == self._read_of(key):
+                return key
+        return None
 
     def _note_read(self, asked: str, key: str, began_ns: int, answered: str | None, *, is_ok: bool) -> None:
         """Release a held key if it has been read enough (rule 3). A client may be answered by another node."""
-        if key not in self._held or began_ns <= self._disturbed_ns:
+        if began_ns <= self._disturbed_ns:
             return
         awaited = self._held[key]
         if is_ok and answered is not None and answered in awaited:

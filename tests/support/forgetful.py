@@ -4,6 +4,7 @@ Its nodes know nothing of each other. Clients write to all of them, and read fro
 """
 
 import json
+import os
 import socket
 import sys
 from pathlib import Path
@@ -11,13 +12,34 @@ from pathlib import Path
 PORT = 7000
 
 
+def changes_of(f, key, value, values):
+    """Return the new values of a request. The reads of a transaction are filled in."""
+    if f == "txn":  # `value` has its steps, and `key` names a group of registers or is None
+        changes = {}
+        for step in value:
+            name = f"{key}/{step[1]}"
+            if step[0] == "w":
+                changes[name] = step[2]
+            else:
+                step[2] = changes.get(name, values.get(name))
+        return changes
+    if f == "add":
+        return {key: values.get(key, 0) + value}
+    if f in ("write", "delete"):
+        return {key: value}
+    return {}
+
+
 def serve(defect):
     log = Path("log")
     log.touch()
+    os.fsync(os.open(".", os.O_RDONLY))
     records = [json.loads(line) for line in log.read_text().splitlines()]
     if defect == "drops-last":  # only in memory, so the next restart brings the record back
         records = records[:-1]
-    values = dict(records)
+    values = {}
+    for changes in records:
+        values.update(changes)
 
     with log.open("a", buffering=1) as file, socket.socket(type=socket.SOCK_DGRAM) as wire:
         wire.bind(("", PORT))
@@ -26,10 +48,18 @@ def serve(defect):
             f, key, value = json.loads(message)
             if f == "exit":
                 return
-            if f == "write" or (f == "delete" and defect != "ignores-deletes"):
-                print(json.dumps([key, value]), file=file)
-                values[key] = value
-            wire.sendto(json.dumps(values.get(key)).encode(), sender)
+            is_ignored = f == "delete" and defect == "ignores-deletes"
+            changes = changes_of(f, key, value, values)
+            if changes and not is_ignored:
+                if defect == "syncs-early":  # so a power loss takes the newest record
+                    os.fsync(file.fileno())
+                    print(json.dumps(changes), file=file)
+                else:
+                    print(json.dumps(changes), file=file)
+                    os.fsync(file.fileno())
+                values.update(changes)
+            response = value if f == "txn" else values.get(key)
+            wire.sendto(json.dumps(response).encode(), sender)
 
 
 if __name__ == "__main__":
@@ -76,6 +106,20 @@ class Store(splitbrain.System):
     @splitbrain.fault(aim="one", stops=True)
     def bounce(self, node):
         request(node.address, "exit")
+
+
+class Transacting(Store):
+    """Transactions and counters, for a single node."""
+
+    def txn(self, node, key, steps):
+        return request(node.address, "txn", key, steps)
+
+    group_txn = txn
+
+    def increase(self, node, key, number):
+        request(node.address, "add", key, number)
+
+    count = Store.read
 
 
 class Deleting(Store):

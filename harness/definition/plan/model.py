@@ -259,8 +259,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         has_gradual_disk_errors=has_real_servers,
         has_deadlines=has_real_servers and waits_for_event,
         follows_acknowledgements=_follows_acknowledgements(config),
-        rereads_keys=has_real_servers
-        and isinstance(workloads.WORKLOADS.get(config.workload), RegisterWorkload),
+        rereads_keys=has_real_servers and config.workload in workloads.REREADABLE,
         probes_nodes=has_real_servers,
         hides_kernel=has_real_servers,
         waits_for_late_majorities=has_real_servers,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -39,6 +40,25 @@ class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     def is_unconditional_write(self) -> bool:
         """Whether the operation changes the state, and a healthy system accepts it in any state."""
         return self.f in UNCONDITIONAL and not self.is_read
+
+    @property
+    def updated_keys(self) -> list[str]:
+        """The keys that the operation may change."""
+        if self.is_read:
+            return []
+        if self.key is not None:
+            return [self.key]
+        return [key for f, key, _ in self.value if f != "r"]
+
+    def with_keys(self, rename: Callable[[str], str]) -> PlannedOp:
+        """Return the operation on other keys.
+
+        >>> PlannedOp(0, 0, "txn", None, [["w", "k1", 7]]).with_keys(str.upper).value
+        [['w', 'K1', 7]]
+        """
+        if self.key is not None:
+            return msgspec.structs.replace(self, key=rename(self.key))
+        return msgspec.structs.replace(self, value=[[f, rename(key), value] for f, key, value in self.value])
 
 
 def keys_of(f: str, key: Any, value: Any) -> set[str]:

@@ -22,7 +22,7 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.masking import mask_value
 from splitbrain.harness.definition.config.credentials.references import resolve
 from splitbrain.harness.definition.config.own_code import made
-from splitbrain.harness.definition.workloads.base import Option, Workload, defaults_of
+from splitbrain.harness.definition.workloads.base import Option, Rereadable, Workload, defaults_of
 from splitbrain.harness.definition.workloads.collections import QUEUE, SET, SET_FULL, TOTAL_QUEUE
 from splitbrain.harness.definition.workloads.coordination import (
     LeaseWorkload,
@@ -73,6 +73,16 @@ _ALL: tuple[Workload, ...] = (
 # In these workloads a client holds a lease, a lock or a position in a log between its operations.
 _STATEFUL = (LeaseWorkload, LockWorkload, LogWorkload, WatchWorkload)
 WORKLOADS: Mapping[str, Workload] = {workload.name: workload for workload in _ALL}
+# In these workloads a later update can hide the loss of a write, and a read in between shows it to the checker.
+# The update overwrites the value; or, in a counter, its outcome is unknown and widens the bounds of later reads.
+_REREADABLE: tuple[Rereadable, ...] = (
+    RegisterWorkload(),
+    MembershipWorkload(),
+    MultiRegisterWorkload(),
+    WR,
+    CounterWorkload(),
+)
+REREADABLE: Mapping[str, Rereadable] = {workload.name: workload for workload in _REREADABLE}
 #: Our counterpart of workloads that Jepsen or Maelstrom names differently.
 OTHER_NAMES = {
     "list-append": "append",

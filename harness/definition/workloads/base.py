@@ -27,6 +27,7 @@ from splitbrain.harness.seeds import Streams
 
 # A planned operation: (time in microseconds, client thread, name of the operation, key, value).
 OpTuple = tuple[int, int, str, Any, Any]
+Request = tuple[str, Any, Any]  # an operation without its time and its client thread
 Settings = Mapping[str, Any]  # the value of each option, by name
 
 
@@ -89,3 +90,12 @@ class Workload(Protocol):
         """Return the checkers to run in addition to the model. Without a model, the default is that of its own name."""
         del settings
         return () if self.model else (CheckerCall(self.name),)
+
+
+class Rereadable(Protocol):
+    """A workload whose keys a run can read again after a kill (`harness.run.rereading_load`)."""
+
+    name: str
+
+    def read_of(self, key: str, settings: Settings) -> Request:
+        """Return the operation that reads all of one key."""

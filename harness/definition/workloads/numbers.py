@@ -14,7 +14,7 @@ from typing import Any
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Request, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.seeds import Streams, below
 
@@ -83,6 +83,10 @@ class CounterWorkload(Workload):
 
         ops = planned(forever(operation), config, streams)
         return ops, finals(keys.used, config)
+
+    def read_of(self, key: str, settings: Settings) -> Request:
+        del settings
+        return "read", key, None
 
 
 class UniqueIdsWorkload(Workload):

@@ -19,7 +19,7 @@ from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Request, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.seeds import Streams, below, pick
 
@@ -172,7 +172,7 @@ class MultiRegisterWorkload(Workload):
         keys = Keys.of(config, streams, "g")
         rng = streams.stream("workload/kinds")
         values = count(1)
-        names = [f"r{n}" for n in range(settings["registers"])]
+        names = _register_names(settings)
 
         def operation() -> Any:
             # A random, non-empty subset of the registers.
@@ -182,9 +182,16 @@ class MultiRegisterWorkload(Workload):
             return ask("txn", keys.next(), [["w", name, next(values)] for name in chosen])
 
         ops = planned(forever(operation), config, streams)
-        # Turn each final read into a transaction that reads all registers of its group.
         reads = [
-            (at_us, worker, "txn", key, [["r", name, None] for name in names])
+            (at_us, worker, *self.read_of(key, settings))
             for at_us, worker, _, key, _ in finals(keys.used, config)
         ]
         return ops, reads
+
+    def read_of(self, key: str, settings: Settings) -> Request:
+        """Return a transaction that reads all registers of a group."""
+        return "txn", key, [["r", name, None] for name in _register_names(settings)]
+
+
+def _register_names(settings: Settings) -> list[str]:
+    return [f"r{n}" for n in range(settings["registers"])]

@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import SCAN
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.workloads import deletes, early_keys
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Request, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals
 from splitbrain.harness.seeds import Streams, below, between, pick
 
@@ -112,6 +112,10 @@ class RegisterWorkload(Workload):
             ops = list(deletes.with_scans(ops, rng))
             final += finals(deletes.final_prefixes(used, rng), config, SCAN)
         return ops, final
+
+    def read_of(self, key: str, settings: Settings) -> Request:
+        del settings
+        return "read", key, None
 
 
 class _Values:

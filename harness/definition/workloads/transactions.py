@@ -16,7 +16,7 @@ from typing import Any
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import ask
-from splitbrain.harness.definition.workloads.base import Option, OpTuple, Settings, Workload
+from splitbrain.harness.definition.workloads.base import Option, OpTuple, Request, Settings, Workload
 from splitbrain.harness.definition.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.seeds import Streams, below
 
@@ -61,10 +61,14 @@ class _Transactions(Workload):
 
         ops = planned(forever(transaction), config, streams)
         reads = [
-            (at_us, worker, "txn", None, [["r", key, None]])
+            (at_us, worker, *self.read_of(key, settings))
             for at_us, worker, _, key, _ in finals(keys.used, config)
         ]
         return ops, reads
+
+    def read_of(self, key: str, settings: Settings) -> Request:
+        del settings
+        return "txn", None, [["r", key, None]]
 
 
 APPEND = _Transactions(

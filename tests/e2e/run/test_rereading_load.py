@@ -1,5 +1,7 @@
 """A run looks for what a restart has lost, and sends all that its adapter can."""
 
+from typing import NamedTuple
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,8 +11,8 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
-from splitbrain.nemesis.plan.faults import Custom, Kill
-from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.faults import Custom, Kill, PowerLoss
+from splitbrain.nemesis.plan.schedule import FaultEvent, Trigger
 from tests.support import forgetful
 from tests.tiers import cases
 
@@ -70,6 +72,72 @@ def test_the_loss_of_the_newest_write_is_seen_after_the_first_restart(tmp_path, 
 @pytest.mark.parametrize("situation", cases(SITUATIONS, default=["one of three copies"]))
 def test_the_correct_twin_passes(tmp_path, situation):
     assert run(plan_of(situation, "none", 1), tmp_path).results.valid is True
+
+
+TIMED_KILL = FaultEvent(id="kill", start_ms=1000, stop_ms=1300, fault=KILL)
+TRIGGERED_KILL = FaultEvent(
+    id="kill",
+    start_ms=1000,
+    stop_ms=2000,
+    fault=Kill(aim="trigger", nodes=("n1",)),
+    when=Trigger(on="acknowledged", hold_ms=300),
+)
+POWER_LOSS = FaultEvent(
+    id="power-loss", start_ms=1000, stop_ms=1300, fault=PowerLoss(aim="named", nodes=("n1",))
+)
+
+
+class Case(NamedTuple):
+    """With its seed, the defect passes unless keys are read again."""
+
+    event: FaultEvent
+    defect: str
+    workload: str
+    options: dict
+    seed: int
+
+
+CASES = {
+    "triggered kill": Case(TRIGGERED_KILL, "drops-last", "register", CONFIG.workload_options, seed=4),
+    "power loss": Case(POWER_LOSS, "syncs-early", "register", CONFIG.workload_options, seed=2),
+    "wr": Case(TIMED_KILL, "drops-last", "wr", {}, seed=7),
+    "multi-register": Case(TIMED_KILL, "drops-last", "multi-register", {}, seed=2),
+    "counter": Case(TIMED_KILL, "drops-last", "counter", {"negative": True}, seed=1),
+}
+
+
+def short_plan(case, defect):
+    config = replace(
+        CONFIG,
+        system=f"{forgetful.__file__}:Transacting",
+        system_options={"defect": defect},
+        workload=case.workload,
+        workload_options=case.options,
+        time_limit_s=3,
+    )
+    return replace(plans.draw(config, case.seed), faults=(case.event,))
+
+
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_no_later_update_hides_the_loss(tmp_path, case):
+    results = run(short_plan(case, case.defect), tmp_path).results
+
+    assert results.valid is False
+
+
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_a_store_that_loses_nothing_passes(tmp_path, case):
+    results = run(short_plan(case, "none"), tmp_path).results
+
+    assert results.valid is True
+
+
+def test_the_stand_ins_of_transactions_get_final_reads_and_replay(tmp_path):
+    first = run(short_plan(CASES["wr"], "none"), tmp_path)
+    stored = plans.read(first.run_dir / files.PLAN, allow_code=True)
+
+    assert [["r", "k900001", None]] in [op.value for op in stored.final]
+    assert run(stored, tmp_path).results.history_sha256 == first.results.history_sha256
 
 
 def test_writes_go_on_and_the_stored_plan_replays_without_choices(tmp_path):
