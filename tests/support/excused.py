@@ -48,6 +48,11 @@ class Registers(Abd):
     def scribble(self, node): ...
 
 
+class Deleting(Registers):
+    def delete(self, db, key):
+        self.write(db, key, None)
+
+
 class NeedsAll(Registers):
     serves_with_majority = False
 

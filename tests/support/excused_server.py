@@ -5,9 +5,11 @@ Each switch has a window in seconds since the node's first request of the load, 
 
     busy       refuses all clients
     read-only  refuses all writes
+    no-deletes refuses all deletes, with an error of their own
     garbles    answers clients with a part of a response
     needs-all  needs the answers of all nodes
     exits      exits with an error, once
+    panics     logs a panic, and goes on
     sulks      refuses all clients after a failed write or sync, instead of exiting
     blunders   raises a `TypeError` after a failed write or sync
     notices    exits once, with the words of a node that has found its clock to be wrong
@@ -68,6 +70,8 @@ def on_client(message):
         save({"began": time.monotonic()})
     if is_on("busy") or has_failed_disk or (is_on("read-only") and message["op"] == "write"):
         return {"refused": "busy"}
+    if is_on("no-deletes") and message["op"] == "write" and message["value"] is None:
+        return {"refused": "cannot delete"}
     return (yield from abd.on_client(message))
 
 
@@ -81,6 +85,8 @@ def on_peer(message, sender):
 def watch():
     while True:
         yield 0.2
+        if is_on("panics"):
+            print("panic: a gap in the log", flush=True)
         if (is_on("exits") or is_on("notices")) and "exited" not in base.disk:
             save({"exited": True})
             print("the clocks disagree" if is_on("notices") else "giving up", flush=True)

@@ -61,14 +61,12 @@ class Case:
 
     Attributes:
         record, settings, fault: fields of its `RunRecord`, its `Config` and its `FaultRecord`.
-        deletes_at_s: when a client deletes the key instead. These must fail.
         completion: takes the second and the kind of an operation, and returns the fields of its completion that differ.
     """
 
     record: dict = field(default_factory=dict)
     settings: dict = field(default_factory=dict)
     fault: dict = field(default_factory=dict)
-    deletes_at_s: tuple = ()
     completion: Callable[[float, str], dict] = lambda _at_s, _f: {}
 
 
@@ -212,8 +210,6 @@ def _history(case, plan, run_dir):
             recorder.record("nemesis", "info", "stop-kill", value=_nemesis_value("restart n2"))
         f = "read" if step % 2 else "write"
         argument = None if f == "read" else int(at_s) + 1
-        if at_s in case.deletes_at_s:
-            f, argument = "delete", None
         client = step % 3
         recorder.record(client, "invoke", f, "k", argument)
         completion = {"type_": "ok", "value": stored if f == "read" else argument, "node": NODES[client]}

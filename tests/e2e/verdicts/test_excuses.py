@@ -14,6 +14,13 @@ from typing import NamedTuple
 import pytest
 
 from splitbrain.harness.addons.asyncio import scenario
+from splitbrain.harness.clusters.real.supervisor import Supervisor
+from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config import Config
+from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.execute import execute
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.store import store
 from splitbrain.harness.store.results import read_results
 from splitbrain.nemesis.excuses import EXCUSES
 from tests.support import excused
@@ -131,6 +138,15 @@ TWINS = {
         System(faults=(IDLE_FAULT,), seconds=3),
         "fault-without-effect",
     ),
+    # The only delete of this run comes just before its end.
+    "rare-operation": twins(
+        "read-only=1-2.2",
+        "no-deletes=1-2.2",
+        "no-success",
+        adapter="Deleting",
+        seconds=2,
+        options=("--fault", "none"),
+    ),
 }
 NAMES = [
     pytest.param(
@@ -155,14 +171,9 @@ ELSEWHERE = {
         "test_a_bug_that_also_stalls_the_measurement_still_fails",
     ),
     "no-limit": (
-        "unit/harness/run/checks/test_each_check.py",
-        "test_an_external_cluster_may_stall",
-        "test_an_external_cluster_must_serve_for_most_of_the_run",
-    ),
-    "rare-operation": (
-        "unit/harness/run/checks/test_each_check.py",
-        "test_an_outage_may_hit_all_deletes",
-        "test_deletes_may_not_fail_with_an_error_of_their_own",
+        "e2e/verdicts/test_excuses.py",
+        "test_a_server_may_stall_if_a_test_chose_the_operations",
+        "test_it_must_still_serve_that_test_for_most_of_the_run",
     ),
     "starved": (
         "system/test_starvation.py",
@@ -170,9 +181,9 @@ ELSEWHERE = {
         "test_a_server_that_spins_on_an_equally_busy_core_fails",
     ),
     "interference": (
-        "unit/harness/run/test_ending.py",
-        "test_a_node_that_was_stopped_from_outside_need_not_recover",
-        "test_a_pause_from_outside_excuses_no_panic",
+        "e2e/verdicts/test_excuses.py",
+        "test_a_node_that_splitbrain_could_not_restart_need_not_recover",
+        "test_a_failed_restart_excuses_no_panic",
     ),
     "witness": (
         "e2e/run/test_every_node.py",
@@ -203,7 +214,7 @@ def test_each_row_has_its_twins():
 
 
 @pytest.mark.parametrize("name", ELSEWHERE)
-def test_the_twins_in_other_files_exist(name):
+def test_the_twins_outside_the_tables_exist(name):
     file, *tests = ELSEWHERE[name]
     functions = {getattr(node, "name", "") for node in ast.parse((ROOT / "tests" / file).read_text()).body}
     assert len(tests) == 2
@@ -222,6 +233,82 @@ def test_a_correct_system_needs_the_excuse(run, name):
 def test_a_broken_system_fails_just_outside_it(run, name):
     results, screen = run(TWINS[name].broken)
     assert (results.code or results.signature).startswith(TWINS[name].failure), screen
+
+
+class SteadyTest:
+    """A user's test that writes and reads for 10 s, and ignores errors."""
+
+    async def conduct(self, _cluster, ask):
+        for value in range(40):
+            await asyncio.gather(*(ask("write", f"k{number}", value) for number in range(3)))
+            await ask("read", "k0", None)
+            await asyncio.sleep(0.25)
+
+    def check(self):
+        return Check("test", "valid", ())
+
+
+def run_in_process(system, folder, live=None):
+    config = Config(
+        cluster="virtual",
+        system=f"{excused.__file__}:{system.adapter}",
+        system_options={"bugs": system.bugs},
+        nodes=3,
+        faults=(),
+        rate_hz=12,
+        time_limit_s=system.seconds,
+        workload_options={"cas": False},
+    )
+    plan = plans.draw(config, 1)
+    return execute(plan, store.create(folder, plan), QuietProgress(), live=live).results
+
+
+@pytest.mark.integration
+def test_a_server_may_stall_if_a_test_chose_the_operations(tmp_path, host_tracer):
+    results = run_in_process(System("busy=1-7", seconds=12), tmp_path, SteadyTest())
+
+    assert results.verdict == "valid"
+    assert [excuse.name for excuse in results.excuses] == ["no-limit"]
+
+
+@pytest.mark.integration
+def test_it_must_still_serve_that_test_for_most_of_the_run(tmp_path, host_tracer):
+    results = run_in_process(System("busy=1-9.8", seconds=12), tmp_path, SteadyTest())
+
+    assert results.code == "unavailable"
+
+
+@pytest.fixture
+def failing_restarts(monkeypatch, host_tracer):
+    """Let each node start only once."""
+    launch = Supervisor.launch
+    started = set()
+
+    async def launch_once(self, name):
+        if (self, name) in started:
+            raise OSError("too many open files")
+        started.add((self, name))
+        await launch(self, name)
+
+    monkeypatch.setattr(Supervisor, "launch", launch_once)
+
+
+@pytest.mark.integration
+def test_a_node_that_splitbrain_could_not_restart_need_not_recover(tmp_path, failing_restarts):
+    results = run_in_process(System("exits=1-2@3", adapter="Supervised", seconds=3), tmp_path)
+
+    assert results.verdict == "unknown"
+    assert results.code == "harness-error"
+    assert "interference" in [excuse.name for excuse in results.excuses]
+
+
+@pytest.mark.integration
+def test_a_failed_restart_excuses_no_panic(tmp_path, failing_restarts):
+    results = run_in_process(System("exits=1-2@3+panics=2-3@1", adapter="Supervised", seconds=3), tmp_path)
+
+    assert results.verdict == "invalid"
+    assert "panic" in results.signature
+    assert "interference" in [excuse.name for excuse in results.excuses]
 
 
 def simulated(error, is_in_task, before):

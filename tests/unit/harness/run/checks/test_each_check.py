@@ -88,19 +88,3 @@ def test_an_external_cluster_may_stall(tmp_path):
 
 def test_an_external_cluster_must_serve_for_most_of_the_run(tmp_path):
     assert external_run(58, tmp_path).results.code == "unavailable"
-
-
-def run_with_deletes(failing_kinds, folder):
-    completion = outage(2, 3, failing_kinds)
-    case = Case(completion=completion, deletes_at_s=(2.5,), settings={"workload_options": {"delete": True}})
-    return sealed_run(case, folder)
-
-
-def test_an_outage_may_hit_all_deletes(tmp_path):
-    execution = run_with_deletes(("write", "delete"), tmp_path)
-    assert execution.results.verdict == "valid"
-    assert excuses_of(execution) == ["rare-operation"]
-
-
-def test_deletes_may_not_fail_with_an_error_of_their_own(tmp_path):
-    assert run_with_deletes(("delete",), tmp_path).results.code == "no-success"
