@@ -89,16 +89,12 @@ class Supervisor:
 
     def _record_exit(self, name: str, status: str) -> None:
         """Note that a node's process has ended without a kill, and apply its restart policy."""
-        machines = self._machines
         node = self._nodes[name]
         has_failed = status != describe_exit(0)
 
-        # A Compose service that exits successfully before any fault is a one-shot job, such as a migration.
-        is_compose_application = bool(machines.plan.config.compose_file) and machines.plan.is_application
-        if is_compose_application and machines.specs[name].may_be_job:
-            if not has_failed and not self.restarts.has_seen_fault:
-                node.is_finished = True
-                return
+        if not has_failed and self._is_job(name):
+            node.is_finished = True
+            return
 
         # A node that a fault has asked to shut down stays down. For any other, its restart policy decides.
         if "shutdown" in node.faults_at():
@@ -109,11 +105,35 @@ class Supervisor:
         if will_restart and self.restarts.is_explained(name):
             node.expose("dependency")
 
-        output = node.last_output() + machines.limits.hint()
-        has_logged_skew = node.has_logged(machines.service.clock_exit_message)
-        crash = machines.crash_of(name) or CrashStack(crash_signal(status))
+        crash = self._machines.crash_of(name) or CrashStack(crash_signal(status))
         if node.possible_removals > 0 and not crash.signal:  # a removed node may exit, but not crash
             node.expose("removal")
+
+        node_exit = self._describe_exit(name, status, crash, will_restart=will_restart)
+        self.exits.append(node_exit)
+
+        if node_exit.excuse == "dependency":
+            self.restarts.note_excused_exit(name)
+        elif not will_restart:  # then it is started again once its fault has been healed
+            if node_exit.excuse == "clock-skew":
+                self._stopped_by_skew.add(name)
+            elif node_exit.excuse == "disk-error":
+                self._stopped_by_disk.add(name)
+
+    def _is_job(self, name: str) -> bool:
+        """Whether a service that has just exited successfully is a one-shot job of Compose, such as a migration."""
+        plan = self._machines.plan
+        is_compose_application = bool(plan.config.compose_file) and plan.is_application
+        if not is_compose_application or self.restarts.has_seen_fault:
+            return False
+        return self._machines.specs[name].may_be_job
+
+    def _describe_exit(self, name: str, status: str, crash: CrashStack, *, will_restart: bool) -> NodeExit:
+        """Return the exit of a node's latest process, with its cause and the faults that may excuse it."""
+        machines = self._machines
+        node = self._nodes[name]
+        output = node.last_output() + machines.limits.hint()
+        has_logged_skew = node.has_logged(machines.service.clock_exit_message)
 
         # A program aborts on purpose, and usually logs why. Before any other signal, its output is unrelated.
         cause: Cause
@@ -148,7 +168,7 @@ class Supervisor:
         if failed_to_come_back and cause == "status":
             if advice := lock_files.advice(node.latest_output(), machines.data_directories(name)):
                 message += f"\n  {advice}"
-        node_exit = NodeExit(
+        return NodeExit(
             name,
             len(node.incarnations),
             cause,
@@ -161,15 +181,6 @@ class Supervisor:
             is_failed_restart=failed_to_come_back and not will_restart,
             refused_calls=() if cause == "signal" else self._refused_by_fuse(name),
         )
-        self.exits.append(node_exit)
-
-        if node_exit.excuse == "dependency":
-            self.restarts.note_excused_exit(name)
-        elif not will_restart:  # then it is started again once its fault has been healed
-            if node_exit.excuse == "clock-skew":
-                self._stopped_by_skew.add(name)
-            elif node_exit.excuse == "disk-error":
-                self._stopped_by_disk.add(name)
 
     def judged_exits(self) -> list[NodeExit]:
         """Return `exits` as they stand now. Those of a node that its policy restarts in vain are failed restarts.

@@ -251,15 +251,8 @@ class Recheck:
 
         `signature` comes from `Triage.signature_in`.
         """
-        finding = self.finding
         is_open = self.failure.state == "open"
-        finding.seconds += result.wall_seconds
-        if kind.group != "exact" and result.server_version:
-            finding.server_version = result.server_version
-        if is_trial:
-            self._in_flight[kind.name] -= 1
-            if finding.state in FAILING:  # the failure has shown already, so this trial measures its rate
-                self._measured_s += result.wall_seconds
+        self._record_finished(kind, result, is_trial=is_trial)
 
         # On real time every run differs, so a saved plan counts as a trial too. A fixed failure gathers no evidence.
         counts_as_trial = is_trial or not kind.is_parallel
@@ -280,10 +273,30 @@ class Recheck:
             self.record_sighting(result, signature, evidence_kind)
             return True
 
+        self._record_miss(kind, task, result, evidence_kind, is_trial=is_trial)
+        return False
+
+    def _record_finished(self, kind: Kind, result: Result, *, is_trial: bool) -> None:
+        """Record the time and the server's version of a run, whatever it showed."""
+        finding = self.finding
+        finding.seconds += result.wall_seconds
+        if kind.group != "exact" and result.server_version:
+            finding.server_version = result.server_version
+        if is_trial:
+            self._in_flight[kind.name] -= 1
+            if finding.state in FAILING:  # the failure has shown already, so this trial measures its rate
+                self._measured_s += result.wall_seconds
+
+    def _record_miss(
+        self, kind: Kind, task: Task, result: Result, evidence_kind: Kind | None, *, is_trial: bool
+    ) -> None:
+        """Record a run that did not show this failure. If it is clean, it adds to the counts of `evidence_kind`."""
+        finding = self.finding
+        is_open = self.failure.state == "open"
         outcome = trials.outcome_of(result, self.failure)
         if outcome is Outcome.STARVED:  # it stays missing, so another trial takes its place
             self._record_useless(kind, result.reason, is_excused=False)
-            return False
+            return
         if kind.name == trials.BEST:
             self.misses += 1
             if is_open and not is_trial:
@@ -308,7 +321,6 @@ class Recheck:
             why = why_harmless if has_passed else result.reason
             # A fix may leave a saved plan without a verdict, and so may a cut, but the suite must have one.
             self._record_useless(kind, why, is_excused=kind.group != "suite" or kind.is_short)
-        return False
 
     def _check_failpoints(self, result: Result) -> None:
         """After `plan.json` has passed, aim its failpoints again if the server's sites are no longer the same."""
