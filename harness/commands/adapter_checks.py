@@ -26,6 +26,7 @@ from typing import Any, Literal, NamedTuple
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.definition.config.credentials.masking import mask
+from splitbrain.harness.definition.drivers import declarations, payloads
 from splitbrain.harness.definition.drivers.adapter_errors import is_timeout
 from splitbrain.harness.definition.drivers.capabilities import capability
 from splitbrain.harness.definition.drivers.contract import CONNECT, UNSUPPORTED, Refused, System, serves
@@ -37,7 +38,7 @@ from splitbrain.harness.definition.plan.model import profile_in
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.checks.design import has_fixed_primary, undeclared_shards
 from splitbrain.harness.run.checks.hints import EVENTUAL_HINT
-from splitbrain.harness.run.checks.participation import check_participation
+from splitbrain.harness.run.checks.participation import check_participation, obstacle_to_evidence
 from splitbrain.harness.run.node_evidence import NodeEvidence, on_other_keys
 from splitbrain.harness.run.replication_probe import Send
 from splitbrain.harness.store.facts import SilentNode
@@ -481,6 +482,8 @@ class Verifier:
         why = "; ".join(check.lines)
         if check.valid != "valid":
             return Finding(what, "unknown", why)
+        if obstacle := obstacle_to_evidence(self._silent):
+            why += f"; the replication is untested: {obstacle}"
         if rejects_login and not self._cluster.machines.service.has_leader:
             remedy = "`connect` fails there; fix that, or for a standby raise `Refused` or define `leads`"
             return Finding(what, "unknown", f"{why}: {remedy}")
@@ -508,8 +511,13 @@ class Verifier:
 
         read = PlannedOp(0, 0, *_on_key(probe.read, key))
         write = PlannedOp(0, 0, *_on_key(probe.write(2), key))
+        takes_payloads = probe.workload in payloads.WORKLOADS
         evidence = NodeEvidence(
-            cluster, connect, [read, write, *on_other_keys(read)], settle_s=self._settle_s
+            cluster,
+            connect,
+            [read, write, *on_other_keys(read)],
+            settle_s=self._settle_s,
+            payload_bytes_max=declarations.payload_bytes_max(self._system) if takes_payloads else 0,
         )
         return await evidence.silent_nodes(nodes, answered)
 

@@ -77,15 +77,24 @@ class RunContext:
         return self.limit_ns + 1000 * self.clock.stopped_us
 
     def unrecorded_client(
-        self, purpose: str, attempt: int, nodes: tuple[str, ...] = (), workload: str = ""
+        self,
+        purpose: str,
+        attempt: int,
+        nodes: tuple[str, ...] = (),
+        workload: str = "",
+        *,
+        expands_values: bool = True,
     ) -> Client:
-        """Return a client whose operations stay out of the history; each attempt starts at another node."""
+        """Return a client whose operations stay out of the history; each attempt starts at another node.
+
+        With `expands_values`, it sends payloads in place of numbers if the load does.
+        """
         nodes = nodes or self.client_nodes
         options = ClientOptions(
             op_timeout_ms=self.plan.config.op_timeout_ms,
             workload=workload or self.components.contract,
             settings=self.components.settings,
-            payload_bytes=self.plan.config.payload_bytes,
+            payload_bytes=self.plan.config.payload_bytes if expands_values else 0,
         )
         home = nodes[attempt % len(nodes)]
         return self.components.system.client(

@@ -32,15 +32,15 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.run.probe_updates import ProbeUpdates
 from splitbrain.harness.run.replication_probe import (
     QUICK_ATTEMPTS,
     Attempt,
     ReplicationProbe,
     Send,
-    UnseenError,
     patient_attempts,
 )
-from splitbrain.harness.store.facts import SilentNode
+from splitbrain.harness.store.facts import Delivery, SilentNode
 
 #: A node must send packets during so many successful requests. With fewer, it may just be closing an old connection.
 RESPONSES_MIN = 4
@@ -48,7 +48,7 @@ SEARCH_S_MAX = 5.0  # for each node, to find a request that it serves
 SERVED_ELSEWHERE = "another node served its requests"
 NO_CLIENT_ROLE = "its role serves no clients"
 
-#: Opens a client whose only node is this one.
+#: Opens a client whose only node is this one, and which sends values as they are given.
 Connect = Callable[[str], AbstractAsyncContextManager[Send]]
 
 
@@ -72,6 +72,7 @@ class NodeEvidence:
     Args:
         requests: those that the system serves when healthy; at least one. The first is tried first.
         settle_s, backoff_s: how long a replica may take to copy an update; and to reconnect after the faults.
+        payload_bytes_max: the most payload data under one key; 0 if these requests take no payloads.
     """
 
     def __init__(
@@ -82,9 +83,11 @@ class NodeEvidence:
         *,
         settle_s: float = 0.0,
         backoff_s: float = 0.0,
+        payload_bytes_max: int = 0,
     ) -> None:
         self._cluster, self._connect, self._requests = cluster, connect, requests
         self._patient_attempts = patient_attempts(settle_s, backoff_s)
+        self._payload_bytes_max = payload_bytes_max
 
     async def silent_nodes(
         self, nodes: Sequence[str], answered: Collection[str], excused: Collection[str] = ()
@@ -98,28 +101,28 @@ class NodeEvidence:
         errors = await self._why_silent(nodes, answered, self._requests[:1])
         serving = [node for node in client_nodes if node not in errors]
         replicas = [node for node in errors if await cluster.is_copy_of(node, serving or client_nodes)]
-        # By replica, whether it receives the updates; None if that cannot be seen.
-        gets_updates: dict[str, bool | None] = dict.fromkeys(replicas)
+        deliveries = dict.fromkeys(errors, Delivery.UNSEEN)
         if replicas:
             level = await cluster.level_with(serving)
-            gets_updates |= dict.fromkeys(level.intersection(replicas), True)
+            deliveries |= dict.fromkeys(level.intersection(replicas), Delivery.DATA)
 
         def unproven() -> list[str]:
-            return [node for node in replicas if node in errors and not gets_updates[node]]
+            return [node for node in replicas if node in errors and deliveries[node] is not Delivery.DATA]
 
-        gets_updates |= await self._probe(unproven(), serving, QUICK_ATTEMPTS)
+        deliveries |= await self._probe(unproven(), serving, QUICK_ATTEMPTS)
         for node in unproven():  # it may be a shard, and serve other requests than the first
             if not await self._why_silent([node], answered, self._requests):
                 del errors[node]
                 serving.append(node)
         awaited = [node for node in unproven() if node not in excused]
-        gets_updates |= await self._probe(awaited, serving, self._patient_attempts)
+        awaited = [node for node in awaited if deliveries[node] is not Delivery.DATA_OR_NOTICES]
+        deliveries |= await self._probe(awaited, serving, self._patient_attempts)
 
         silent = {}
         for node, error in errors.items():
             has_refused_client = error not in (NO_CLIENT_ROLE, SERVED_ELSEWHERE)
             if has_refused_client or node in unproven():
-                silent[node] = SilentNode(error, gets_updates.get(node), is_replica=node in replicas)
+                silent[node] = SilentNode(error, deliveries[node], is_replica=node in replicas)
         return silent
 
     async def _why_silent(
@@ -137,19 +140,18 @@ class NodeEvidence:
 
     async def _probe(
         self, nodes: Sequence[str], via: Sequence[str], attempts: Sequence[Attempt]
-    ) -> dict[str, bool]:
-        """Send updates to the nodes `via`, and return whether each of `nodes` gets them; {} if that cannot be seen."""
-        updates = [request for request in self._requests if not request.is_read]
-        if not (nodes and updates):
+    ) -> dict[str, Delivery]:
+        """Send updates to the nodes `via`, and return what reaches each of `nodes`; {} if that cannot be seen."""
+        cluster = self._cluster
+        served = [request for request in self._requests if not request.is_read]
+        if not (nodes and served):
             return {}
-        async with self._cluster.without_polls(), contextlib.AsyncExitStack() as stack:
-            senders = via or self._cluster.client_nodes
-            clients = [await stack.enter_async_context(self._connect(node)) for node in senders]
-            try:
-                receivers = await ReplicationProbe(self._cluster, clients, updates).receivers(nodes, attempts)
-            except UnseenError:
-                return {}
-        return {node: node in receivers for node in nodes}
+        # The time gives numbers beyond those of any earlier probe.
+        updates = ProbeUpdates(served, self._payload_bytes_max, first_number=cluster.now_ns() // 1000)
+        async with cluster.without_polls(), contextlib.AsyncExitStack() as stack:
+            senders = via or cluster.client_nodes
+            clients = {node: await stack.enter_async_context(self._connect(node)) for node in senders}
+            return await ReplicationProbe(cluster, clients, updates).deliveries(nodes, attempts)
 
     async def _search_for_request(
         self, node: str, requests: Sequence[PlannedOp], *, has_answered: bool

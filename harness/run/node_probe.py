@@ -17,6 +17,7 @@ import contextlib
 import itertools
 from collections.abc import AsyncIterator
 
+from splitbrain.harness.definition.drivers import payloads
 from splitbrain.harness.definition.drivers.contract import CONNECT
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
@@ -94,12 +95,14 @@ class NodeProbe:
         recovery = run.record.recovery
         if recovery is not None and recovery.is_stuck:
             return  # the run has failed, and its nodes would only time out
+        takes_payloads = run.plan.config.workload in payloads.WORKLOADS
         evidence = NodeEvidence(
             run.cluster,
             self._client_of,
             requests,
             settle_s=declared_settle_s(run.plan.config, run.components.system.adapter) or 0.0,
             backoff_s=recovery.timeout_s if recovery is not None and run.record.faults else 0.0,
+            payload_bytes_max=run.components.system.payload_bytes_max if takes_payloads else 0,
         )
         excused = [node for node in self._nodes if recovery is not None and recovery.excuse_for(node)]
         silent = await evidence.silent_nodes(self._nodes, self._answered, excused)
@@ -138,7 +141,9 @@ class NodeProbe:
     @contextlib.asynccontextmanager
     async def _client_of(self, node: str, workload: str = "") -> AsyncIterator[Send]:
         """Open a client of one node, whose operations stay out of the history."""
-        client = self._run.unrecorded_client("node", next(self._attempts), (node,), workload)
+        client = self._run.unrecorded_client(
+            "node", next(self._attempts), (node,), workload, expands_values=False
+        )
 
         async def send(request: PlannedOp) -> str:
             outcome = await client.invoke(request.f, request.key, request.value)

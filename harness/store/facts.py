@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.harness.definition.config.system_profiles import SystemProfile
@@ -256,16 +257,30 @@ class DiskLoss:
     unseen: tuple[str, ...] = ()
 
 
+class Delivery(Enum):
+    """What is known of the updates that reach a node."""
+
+    DATA = auto()  # their data arrives
+    DATA_OR_NOTICES = auto()  # something arrives for each, but no update was large enough to show what
+    NONE = auto()  # their data does not arrive
+    NO_UPDATE_SERVED = auto()  # the system served none that could have arrived
+    UNSEEN = auto()  # the traffic could not be seen, or was not looked at
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether the traffic was watched, and gave no evidence."""
+        return self in (Delivery.NONE, Delivery.NO_UPDATE_SERVED)
+
+
 class SilentNode(NamedTuple):
     """A node that never answered a client.
 
     Attributes:
-        gets_updates: whether it was seen to receive the updates; None if that could not be seen, or was not asked.
         is_replica: it should hold data; it is no witness, and no service of another kind.
     """
 
     error: str
-    gets_updates: bool | None
+    delivery: Delivery
     is_replica: bool = True
 
 

@@ -23,7 +23,15 @@ from splitbrain.harness.run import execute
 from splitbrain.harness.run.checks import judge
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.ending import Ending, Reason
-from splitbrain.harness.store.facts import DiskLoss, FaultRecord, LogMatch, Recovery, RunRecord, SilentNode
+from splitbrain.harness.store.facts import (
+    Delivery,
+    DiskLoss,
+    FaultRecord,
+    LogMatch,
+    Recovery,
+    RunRecord,
+    SilentNode,
+)
 from splitbrain.harness.store.node_events import NodeEvent
 from splitbrain.harness.store.recorder import Recorder
 from splitbrain.harness.store.replica_progress import Lag
@@ -141,7 +149,7 @@ CASES = {
     "adapter": Case({"profile": DATABASE}, completion=outage(1, 2, ["write"], MISTAKE)),
     "members.removal": Case({"recovery": Recovery(5, {}, not_removed=("n2",))}),
     "members.addition": Case({"recovery": Recovery(5, {}, not_added={"n2": "n1: refused"})}),
-    "participation": Case({"silent_nodes": {"n3": SilentNode("403 denied", gets_updates=False)}}),
+    "participation": Case({"silent_nodes": {"n3": SilentNode("403 denied", Delivery.NONE)}}),
     "declarations": Case({"stored_facts": FACTS | {"first_leaders": {"n1": None, "n3": None}}}),
     "decoding": Case(completion=outage(6, 7, ["read"], "JSONDecodeError: Expecting value")),
     "stats": Case(completion=outage(0, 8, ["write"])),

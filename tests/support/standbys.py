@@ -2,17 +2,40 @@
 
 import json
 import socket
+import zlib
 
 import splitbrain
 
 SERVER = """
-import json, socket, sys, time, _thread
+import json, socket, sys, time, zlib, _thread
 mode, address, primary, *others = sys.argv[1:]
-data, lock = {}, _thread.allocate_lock()
+mode, _, limit = mode.partition(", ")
+data, lock, commits, closed_at = {}, _thread.allocate_lock(), [], None
+
+def message_for(key, value):
+    commits.append(f"commit index {len(commits)}")
+    if mode == "notices":
+        return ["copy", "latest", commits[-1]]
+    if mode == "invalidations":
+        return ["copy", key, None]
+    return ["copy", key, value]
+
+def is_over_limit(key):
+    global closed_at
+    if limit.startswith("closes"):  # for so many seconds, from the first write of a key that the load does not use
+        closed_at = closed_at or (None if key.startswith("k") else time.monotonic())
+        return closed_at and time.monotonic() < closed_at + float(limit.split()[1])
+    if limit == "known keys":
+        return not key.startswith("k")
+    return limit and len(key) > int(limit)
+
+def encode(message):
+    line = json.dumps(message).encode() + bytes([10])
+    return zlib.compress(line, 9).replace(bytes([10]), b" ") if mode == "compresses" else line
 
 def answer(f, key, value=None):
     if f == "dump":
-        return [data if key == "right" else "wrong password" * 20]
+        return [{"right": data, "commits": commits}.get(key, "wrong password" * 20)]
     if f == "copy":
         data[key] = value
     elif f == "retire":
@@ -27,12 +50,17 @@ def answer(f, key, value=None):
     elif f == "write":
         if address != primary and mode != "independent":
             return "read-only"
+        if is_over_limit(key):
+            return "over the limit"
         data[key] = value
-        for other in others if mode in ("standby", "readable", "resets", "wrong port") else ():
+        message = encode(message_for(key, value))
+        pushes = mode in ("standby", "readable", "resets", "wrong port", "notices", "invalidations", "compresses")
+        for other in others if pushes else ():
             try:
                 with socket.create_connection((other, 7000 + (mode == "wrong port")), 0.1) as peer:
-                    peer.sendall(json.dumps(["copy", key, value]).encode() + bytes([10]))
-                    peer.recv(99)
+                    peer.sendall(message)
+                    if mode != "compresses":
+                        peer.recv(99)
                     if mode == "resets":
                         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes([1]) + bytes(7))
             except OSError:
@@ -40,6 +68,8 @@ def answer(f, key, value=None):
     return [data.get(key)]
 
 def serve(stream):
+    if mode == "compresses" and address != primary and stream.buffer.peek(1)[:1] != b"[":
+        return stream.buffer.read()
     for line in stream:
         with lock:
             response = answer(*json.loads(line))
@@ -86,7 +116,7 @@ class Standbys(splitbrain.System):
 
     def ask(self, db, *request):
         db.sendall(json.dumps(request).encode() + b"\n")
-        if isinstance(response := json.loads(db.recv(1000)), str):
+        if isinstance(response := json.loads(db.recv(4096)), str):
             raise splitbrain.Refused(response)
         return response[0]
 
@@ -179,6 +209,81 @@ class SlowCopiers(Standbys):
 
 class DeclaredSlowCopiers(SlowCopiers):
     settle_s = 9
+
+
+class Notified(Standbys):
+    """For each write, the standbys get a notice such as "commit index 17", and never the data."""
+
+    mode = "notices"
+
+
+class NotifiedOfKeys(Standbys):
+    """The standbys get the key of each write, and never its value."""
+
+    mode, takes_payloads = "invalidations", True
+
+
+class CopiersOfNotices(Standbys):
+    """Each standby copies the list of all notices twice a second, which grows with each write."""
+
+    mode = "dumps commits 0.5 0"
+
+
+class LargeValues(Standbys):
+    takes_payloads = True
+
+
+class CopiersOfLargeValues(Copiers):
+    takes_payloads = True
+
+
+class Compressed(Standbys):
+    mode = "compresses"
+
+
+class ShortKeys(Standbys):
+    mode = "standby, 32"
+
+
+class NotifiedWithShortKeys(Standbys):
+    mode = "notices, 32"
+
+
+class KnownKeys(LargeValues):
+    """It accepts no new keys."""
+
+    mode = "standby, known keys"
+
+
+class NotifiedWithKnownKeys(LargeValues):
+    mode = "notices, known keys"
+
+
+class TinyKeys(Standbys):
+    """It accepts no update that is much larger than those of the load."""
+
+    mode = "standby, 16"
+
+
+class DetachedWithTinyKeys(Standbys):
+    mode = "detached, 16"
+
+
+class HashedKeys(Standbys):
+    """The client hashes each key, so all updates have the same size."""
+
+    def ask(self, db, f, key, *value):
+        return super().ask(db, f, f"{zlib.crc32(key.encode()):08x}", *value)
+
+
+class ClosesForGood(Standbys):
+    """After the final reads, the primary refuses all writes."""
+
+    mode = "standby, closes 1000"
+
+
+class ClosesBriefly(Standbys):
+    mode = "standby, closes 1"
 
 
 class Witnessed(Detached):

@@ -143,9 +143,11 @@ NO_CLOCK_FAULTS = Obstacle(
 FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"
 DIGESTS, LEADS, TERMS, QUORUMS = "digests", "leads", "terms", "quorums"
 DELETES, SCANS, ATOMIC_SCANS, WATCHED_DELETES = "deletes", "scans", "atomic-scans", "watched-deletes"
-WIPES, WORKLOADS = "wiped-members", "workloads"
+WIPES, WORKLOADS, SILENT_REPLICAS = "wiped-members", "workloads", "silent-replicas"
 #: The subjects that need no built-in fault.
-WITHOUT_FAULTS = frozenset({DIGESTS, TERMS, DELETES, SCANS, ATOMIC_SCANS, PAYLOADS, REWRITES, WORKLOADS})
+WITHOUT_FAULTS = frozenset(
+    {SILENT_REPLICAS, DIGESTS, TERMS, DELETES, SCANS, ATOMIC_SCANS, PAYLOADS, REWRITES, WORKLOADS}
+)
 
 
 class Subject(NamedTuple):
@@ -158,6 +160,9 @@ class Subject(NamedTuple):
 
 #: First come the subjects on which most rules of a replicated store depend.
 SUBJECTS: dict[str, Subject] = {
+    SILENT_REPLICAS: Subject(
+        "replication to silent nodes", "a replica that never answered a client may not receive the data"
+    ),
     LEADS: Subject("faults of a leader", "no fault was aimed at a leader"),
     "partition": Subject("partitions", "no partition was injected"),
     "kill": Subject("kills", "no node was killed"),

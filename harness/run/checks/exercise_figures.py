@@ -31,6 +31,7 @@ from splitbrain.harness.run.checks.availability import Availability
 from splitbrain.harness.run.checks.design import Design, design_of
 from splitbrain.harness.run.checks.disk import limits_of_run
 from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.run.checks.participation import obstacle_to_evidence
 from splitbrain.harness.run.checks.request_gaps import isolated_errors, operation_gaps, switches
 from splitbrain.harness.run.checks.situations import count_situations
 from splitbrain.harness.store.facts import RunRecord, triggered_ids
@@ -244,6 +245,8 @@ def _untried_faults(system: Driver, config: Config, record: RunRecord) -> _Gaps:
 
 def _other_gaps(system: Driver, config: Config, record: RunRecord) -> _Gaps:
     untried: _Gaps = {}
+    if obstacle := obstacle_to_evidence(record.silent_nodes):
+        untried[obstacles.SILENT_REPLICAS] = obstacle
     if not record.site_faults:
         is_traced = config.cluster_kind.is_traced
         untried[obstacles.FAILPOINTS] = (

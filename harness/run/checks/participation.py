@@ -5,7 +5,8 @@ one, so it must receive the updates. A *shard* has keys of its own, and answers 
 
     every node answered                                          no check
     a silent replica did not receive the updates either          unknown: the run did not test that node
-    that could not be seen                                       valid, with a note that it is untested
+    the system served no update with which to find that out      unknown, likewise
+    the traffic could not be seen, or not told from notices      valid, with a note; `gaps` lists it as untested
     any other silent node                                        valid, with a note
 """
 
@@ -15,9 +16,10 @@ import json
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.definition.config.obstacles import Obstacle, lack
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.exercise import describe_silent
-from splitbrain.harness.store.facts import REMOVES_REMEDY, RunRecord, SilentNode
+from splitbrain.harness.store.facts import REMOVES_REMEDY, Delivery, RunRecord, SilentNode
 from splitbrain.nemesis import excuses
 from splitbrain.nemesis.excuses import Excuse, Grant
 
@@ -29,6 +31,12 @@ REMEDY = (
     "if a standby copies only now and then, set `settle_s` to that period; for a node without data, such as a "
     "witness, add `holds_no_data = {}` to the adapter"
 )
+NO_UPDATE_REMEDY = "fix that; if it is right to reject repeated updates, add `digests` to the adapter"
+#: Why a run could not tell whether the data reaches some replicas.
+_UNTESTED = {
+    Delivery.UNSEEN: "the traffic to {} could not be seen",
+    Delivery.DATA_OR_NOTICES: "no larger update could be sent, so what reached {} may be notices without data",
+}
 
 
 def evaluate(run: FinishedRun) -> tuple[Check, ...]:
@@ -44,29 +52,28 @@ def check_participation(
     if not silent:
         return ()
     record = record or RunRecord()
-    inactive, unseen, used = [], [], []
+    inactive, used = [], []
     for name, node in silent.items():
         if not node.is_replica:
             if declares_witness:
                 used.append(Grant(excuses.WITNESS, (name,)))
-        elif node.gets_updates is None:
-            unseen.append(name)
-        elif not node.gets_updates:
+        elif node.delivery.is_missing:
             if excuse := _excuse_for(name, record):
                 used.append(Grant(excuse, (name,)))
             else:
                 inactive.append(name)
 
     lines = [describe_silent({name: node.error for name, node in silent.items()})]
-    if unseen:
-        lines.append(
-            f"it is untested whether the updates reach {' and '.join(unseen)}, since that traffic could not be seen; "
-            "add `digests` to the adapter"
-        )
     if not inactive:
         return (Check(CHECK, "valid", tuple(lines), excuses=tuple(used)),)
-    lines.append(f"no updates reached {' or '.join(inactive)} either; fix that error, and the replication")
-    lines.append(REMEDY.format(json.dumps(inactive)))
+    names = " or ".join(inactive)
+    if all(silent[name].delivery is Delivery.NO_UPDATE_SERVED for name in inactive):
+        lines.append(
+            f"at the end, the system served no update that could have reached {names}; {NO_UPDATE_REMEDY}"
+        )
+    else:
+        lines.append(f"no updates reached {names} either; fix that error, and the replication")
+        lines.append(REMEDY.format(json.dumps(inactive)))
     maybe_removed = record.recovery.maybe_removed if record.recovery else {}
     for name in inactive:
         if name in maybe_removed:
@@ -74,8 +81,23 @@ def check_participation(
     return (Check(CHECK, "unknown", tuple(lines), code="inactive-node"),)
 
 
+def obstacle_to_evidence(silent: Mapping[str, SilentNode]) -> Obstacle | None:
+    """Return why it is untested whether the data reaches some silent replicas; None if that was tested for all."""
+    reasons = []
+    for delivery, reason in _UNTESTED.items():
+        if names := [name for name, node in silent.items() if node.is_replica and node.delivery is delivery]:
+            reasons.append(reason.format(" and ".join(names)))
+    if not reasons:
+        return None
+    return lack(", and ".join(reasons), "def digests(self, node)")
+
+
 def _excuse_for(node: str, record: RunRecord) -> Excuse | None:
-    """Return why a replica may stay behind at the end of a run."""
+    """Return why a replica may receive no updates at the end of a run.
+
+    A fault that only may have removed it is no excuse, although it excuses a lag. A lag would be a violation, which
+    needs certainty. Here the verdict is `unknown`, and an excuse would pass a node that has never shown any evidence.
+    """
     recovery = record.recovery
     if recovery is None:
         return None

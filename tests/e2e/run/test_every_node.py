@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.m
 LONG = pytest.mark.long
 LOAD = ("--nodes", 3, "--fault", "none", "--time-limit", 2, "--rate", 20, "--seed", 1)
 REFUSED = "n2, n3 (Refused: standby) never answered"
+UNTESTED = "untested  replication to silent nodes"
 
 
 @pytest.fixture
@@ -94,6 +95,60 @@ def test_traffic_is_no_evidence_unless_it_grows_with_the_updates(run, adapter, c
     assert ("no updates reached n2 or n3" in done.stdout) == (code == 2)
 
 
+@pytest.mark.parametrize(
+    ("adapter", "cluster"),
+    [
+        ("Notified", "virtual"),
+        ("NotifiedOfKeys", "virtual"),
+        ("NotifiedWithShortKeys", "virtual"),
+        ("NotifiedWithKnownKeys", "virtual"),
+        ("CopiersOfNotices", "virtual"),
+        ("DetachedWithTinyKeys", "virtual"),
+        pytest.param("Notified", "local", marks=pytest.mark.system),
+    ],
+)
+def test_a_standby_that_never_gets_the_data_does_not_pass(run, adapter, cluster):
+    done = run(adapter, "--time-limit", 1, cluster=cluster)
+    assert done.returncode == 2, done.stdout
+    assert "no updates reached n2 or n3" in done.stdout
+
+
+@pytest.mark.parametrize(
+    "adapter", ["Standbys", "LargeValues", "CopiersOfLargeValues", "Compressed", "ShortKeys", "KnownKeys"]
+)
+def test_a_standby_that_gets_the_data_shows_it(run, adapter):
+    done = run(adapter, "--time-limit", 1)
+    assert done.returncode == 0, done.stdout
+    assert UNTESTED not in done.stdout
+
+
+def test_payloads_of_the_load_do_not_change_the_size_of_the_probes(run):
+    done = run("LargeValues", "--time-limit", 1, "--payload-bytes", 2000)
+    assert done.returncode == 0, done.stdout
+    assert UNTESTED not in done.stdout
+
+
+@pytest.mark.parametrize("adapter", ["TinyKeys", "HashedKeys"])
+def test_without_a_larger_update_the_replication_is_untested(run, tmp_path, adapter):
+    done = run(adapter, "--time-limit", 1)
+    assert done.returncode == 0, done.stdout
+    assert UNTESTED in done.stdout
+    report = (tmp_path / "store/latest/report.txt").read_text()
+    assert "no larger update could be sent, so what reached n2 and n3 may be notices without data" in report
+
+
+def test_a_system_that_serves_no_more_updates_does_not_pass(run):
+    done = run("ClosesForGood", "--time-limit", 1)
+    assert done.returncode == 2, done.stdout
+    assert "the system served no update that could have reached n2 or n3" in done.stdout
+
+
+def test_a_system_may_refuse_updates_for_a_moment(run):
+    done = run("ClosesBriefly", "--time-limit", 1)
+    assert done.returncode == 0, done.stdout
+    assert UNTESTED not in done.stdout
+
+
 def test_a_witness_need_not_take_part(run):
     done = run("Witnessed")
     assert done.returncode == 0, done.stdout
@@ -106,14 +161,16 @@ def test_a_witness_excuses_no_other_node(run):
     assert "no updates reached n2 either" in done.stdout
 
 
-def test_traffic_that_cannot_be_seen_is_reported_as_untested(run, monkeypatch):
+def test_traffic_that_cannot_be_seen_is_reported_as_untested(run, tmp_path, monkeypatch):
     async def unseen(_cluster, _node):
         return None
 
     monkeypatch.setattr(RealCluster, "bytes_received", unseen)
     done = run("Standbys")
     assert done.returncode == 0, done.stdout
-    assert "it is untested whether the updates reach n2 and n3" in done.stdout
+    assert UNTESTED in done.stdout
+    report = (tmp_path / "store/latest/report.txt").read_text()
+    assert report.count("the traffic to n2 and n3 could not be seen") == 1
 
 
 def test_probes_reach_a_shard_that_has_the_even_numbers(run):

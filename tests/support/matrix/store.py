@@ -82,13 +82,13 @@ class Store:
             os.fsync(self.wal)
         self.apply(*entry)
         if "detached" not in self.bugs:
-            self.replicate()
+            self.replicate(entry)
         return GARBAGE if f == "dequeue" and self.is_spoiled else head
 
-    def replicate(self):
+    def replicate(self, entry):
         for standby in self.standbys:
             with contextlib.suppress(OSError), socket.create_connection((standby, PORT), 0.05) as peer:
-                peer.sendall(b'["copy", null]\n')
+                peer.sendall(json.dumps(["copy", entry]).encode() + b"\n")
 
     def serve(self, client, *, is_primary):
         f, key, *value = json.loads(client.recv(65536))
