@@ -39,7 +39,7 @@ from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.checks.design import has_fixed_primary, undeclared_shards
 from splitbrain.harness.run.checks.hints import EVENTUAL_HINT
 from splitbrain.harness.run.checks.participation import check_participation, obstacle_to_evidence
-from splitbrain.harness.run.node_evidence import NodeEvidence, on_other_keys
+from splitbrain.harness.run.node_evidence import NodeEvidence, Writer, on_other_keys
 from splitbrain.harness.run.replication_probe import Send
 from splitbrain.harness.store.facts import SilentNode
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
@@ -512,12 +512,11 @@ class Verifier:
         read = PlannedOp(0, 0, *_on_key(probe.read, key))
         write = PlannedOp(0, 0, *_on_key(probe.write(2), key))
         takes_payloads = probe.workload in payloads.WORKLOADS
+        writer = Writer(
+            connect, [write], declarations.payload_bytes_max(self._system) if takes_payloads else 0
+        )
         evidence = NodeEvidence(
-            cluster,
-            connect,
-            [read, write, *on_other_keys(read)],
-            settle_s=self._settle_s,
-            payload_bytes_max=declarations.payload_bytes_max(self._system) if takes_payloads else 0,
+            cluster, connect, [read, write, *on_other_keys(read)], writer, settle_s=self._settle_s
         )
         return await evidence.silent_nodes(nodes, answered)
 

@@ -27,6 +27,7 @@ import contextlib
 import string
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -52,6 +53,19 @@ NO_CLIENT_ROLE = "its role serves no clients"
 Connect = Callable[[str], AbstractAsyncContextManager[Send]]
 
 
+class Writer(NamedTuple):
+    """How to send the updates that the replicas must receive.
+
+    Attributes:
+        updates: those that the system serves when healthy.
+        payload_bytes_max: the most payload data under one key; 0 if these updates take no payloads.
+    """
+
+    connect: Connect
+    updates: Sequence[PlannedOp]
+    payload_bytes_max: int
+
+
 def on_other_keys(request: PlannedOp) -> Iterator[PlannedOp]:
     """Yield the request with many other keys, so that some belong to each shard: by hash, range or final number.
 
@@ -72,7 +86,6 @@ class NodeEvidence:
     Args:
         requests: those that the system serves when healthy; at least one. The first is tried first.
         settle_s, backoff_s: how long a replica may take to copy an update; and to reconnect after the faults.
-        payload_bytes_max: the most payload data under one key; 0 if these requests take no payloads.
     """
 
     def __init__(
@@ -80,14 +93,14 @@ class NodeEvidence:
         cluster: Cluster,
         connect: Connect,
         requests: Sequence[PlannedOp],
+        writer: Writer,
         *,
         settle_s: float = 0.0,
         backoff_s: float = 0.0,
-        payload_bytes_max: int = 0,
     ) -> None:
         self._cluster, self._connect, self._requests = cluster, connect, requests
         self._patient_attempts = patient_attempts(settle_s, backoff_s)
-        self._payload_bytes_max = payload_bytes_max
+        self._writer = writer
 
     async def silent_nodes(
         self, nodes: Sequence[str], answered: Collection[str], excused: Collection[str] = ()
@@ -142,15 +155,16 @@ class NodeEvidence:
         self, nodes: Sequence[str], via: Sequence[str], attempts: Sequence[Attempt]
     ) -> dict[str, Delivery]:
         """Send updates to the nodes `via`, and return what reaches each of `nodes`; {} if that cannot be seen."""
-        cluster = self._cluster
-        served = [request for request in self._requests if not request.is_read]
-        if not (nodes and served):
+        cluster, writer = self._cluster, self._writer
+        if not (nodes and writer.updates):
             return {}
         # The time gives numbers beyond those of any earlier probe.
-        updates = ProbeUpdates(served, self._payload_bytes_max, first_number=cluster.now_ns() // 1000)
+        updates = ProbeUpdates(
+            writer.updates, writer.payload_bytes_max, first_number=cluster.now_ns() // 1000
+        )
         async with cluster.without_polls(), contextlib.AsyncExitStack() as stack:
             senders = via or cluster.client_nodes
-            clients = {node: await stack.enter_async_context(self._connect(node)) for node in senders}
+            clients = {node: await stack.enter_async_context(writer.connect(node)) for node in senders}
             return await ReplicationProbe(cluster, clients, updates).deliveries(nodes, attempts)
 
     async def _search_for_request(

@@ -14,14 +14,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import itertools
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from splitbrain.harness.definition.drivers import payloads
+from splitbrain.harness.definition.drivers.capabilities import has_stubs
 from splitbrain.harness.definition.drivers.contract import CONNECT
 from splitbrain.harness.definition.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
-from splitbrain.harness.run.node_evidence import NodeEvidence, on_other_keys
+from splitbrain.harness.run.node_evidence import NodeEvidence, Writer, on_other_keys
 from splitbrain.harness.run.replication_probe import Send
 from splitbrain.harness.run.settling import declared_settle_s
 
@@ -95,19 +97,34 @@ class NodeProbe:
         recovery = run.record.recovery
         if recovery is not None and recovery.is_stuck:
             return  # the run has failed, and its nodes would only time out
-        takes_payloads = run.plan.config.workload in payloads.WORKLOADS
         evidence = NodeEvidence(
             run.cluster,
             self._client_of,
             requests,
+            self._writer(requests),
             settle_s=declared_settle_s(run.plan.config, run.components.system.adapter) or 0.0,
             backoff_s=recovery.timeout_s if recovery is not None and run.record.faults else 0.0,
-            payload_bytes_max=run.components.system.payload_bytes_max if takes_payloads else 0,
         )
         excused = [node for node in self._nodes if recovery is not None and recovery.excuse_for(node)]
         silent = await evidence.silent_nodes(self._nodes, self._answered, excused)
         for name, node in sorted(silent.items()):
             run.record.silent_nodes[name] = node._replace(error=self._first_errors.get(name, node.error))
+
+    def _writer(self, requests: Sequence[PlannedOp]) -> Writer:
+        """Return the load's updates; or, if none of them is a plain write, a write of a register.
+
+        A bank transfer, for example, has no larger form, and fails once its repetitions have emptied the account.
+        """
+        system = self._run.components.system
+        assert system.adapter is not None
+        updates = [request for request in requests if not request.is_read]
+        has_registers = "register" in system.contracts and not has_stubs(system.adapter, "register")
+        if updates and has_registers and not any(update.is_unconditional_write for update in updates):
+            write = PlannedOp(at_us=0, worker=0, f="write", key="probe", value=1)
+            connect = functools.partial(self._client_of, workload="register")
+            return Writer(connect, [write], system.payload_bytes_max)
+        takes_payloads = self._run.plan.config.workload in payloads.WORKLOADS
+        return Writer(self._client_of, updates, system.payload_bytes_max if takes_payloads else 0)
 
     def _successful_requests(self) -> list[PlannedOp]:
         """Return requests like those that the run has served, one of each kind for each key. Reads come first."""

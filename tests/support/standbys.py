@@ -179,6 +179,15 @@ class Retires(AlwaysPrimary):
             self.ask(db, "retire", node.address)
 
 
+class MayRetire(AlwaysPrimary):
+    """Like `Retires`, but the fault does not declare that."""
+
+    @splitbrain.fault(aim="one")
+    def retire(self, node):
+        with self.connect(node, 1) as db:
+            self.ask(db, "retire", node.address)
+
+
 class Rejected(Standbys):
     """Each standby asks the primary for its data twice a second, with a wrong password."""
 
@@ -274,6 +283,21 @@ class HashedKeys(Standbys):
 
     def ask(self, db, f, key, *value):
         return super().ask(db, f, f"{zlib.crc32(key.encode()):08x}", *value)
+
+
+class Ids(Standbys):
+    """Its workload `unique-ids` has no plain write."""
+
+    ids = iter(range(10**6))
+
+    def next_id(self, db, key):
+        number = next(self.ids)
+        self.write(db, "last", number)
+        return number
+
+
+class NotifiedIds(Ids):
+    mode = "notices"
 
 
 class ClosesForGood(Standbys):

@@ -122,6 +122,13 @@ def test_a_standby_that_gets_the_data_shows_it(run, adapter):
     assert UNTESTED not in done.stdout
 
 
+@pytest.mark.parametrize(("adapter", "code"), [("Ids", 0), ("NotifiedIds", 2)])
+def test_a_workload_without_a_plain_write_is_probed_with_registers(run, adapter, code):
+    done = run(adapter, "--time-limit", 1, "--workload", "unique-ids")
+    assert done.returncode == code, done.stdout
+    assert UNTESTED not in done.stdout
+
+
 def test_payloads_of_the_load_do_not_change_the_size_of_the_probes(run):
     done = run("LargeValues", "--time-limit", 1, "--payload-bytes", 2000)
     assert done.returncode == 0, done.stdout
@@ -178,13 +185,17 @@ def test_probes_reach_a_shard_that_has_the_even_numbers(run):
     assert (done.returncode, "never answered" in done.stdout) == (0, False), done.stdout
 
 
-def test_a_replica_that_a_fault_removes_needs_no_updates(run, tmp_path):
+@pytest.mark.parametrize(
+    ("adapter", "code", "message"),
+    [("Retires", 0, "excused   removal"), ("MayRetire", 2, "the fault retire may have removed n3")],
+)
+def test_only_a_declared_removal_excuses_a_replica(run, tmp_path, adapter, code, message):
     fault = {"fault": "custom", "aim": "named", "nodes": ["n3"], "name": "retire"}
     event = {"id": "a", "start_ms": 2500, "stop_ms": 2600, "fault": fault, "kind": "retire"}
     (tmp_path / "faults.json").write_text(json.dumps([event]))
-    done = run("Retires", "--fault-plan", "faults.json", "--time-limit", 4)
-    assert done.returncode == 0, done
-    assert "excused   removal" in done.stdout
+    done = run(adapter, "--fault-plan", "faults.json", "--time-limit", 4)
+    assert done.returncode == code, done
+    assert message in done.stdout
 
 
 def test_nodes_without_a_client_are_asked_too(run):
