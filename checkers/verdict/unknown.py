@@ -45,8 +45,8 @@ REASONS = {
     ),
     "unconfirmed-stall": Reason(
         "healthy nodes stalled, but the run cannot show that the system has exceeded its limit",
-        "raise `--rate`, allow more time between faults, or use a less busy machine, as the check says; on Linux, replay "
-        "with `--cluster virtual`",
+        "raise `--rate`, allow more time between faults, or use a less busy machine, as the check says; on Linux, "
+        "replay with `--cluster virtual`",
     ),
     "no-failover": Reason(
         "faults hit the leader, but no other node took over",
