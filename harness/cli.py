@@ -235,6 +235,8 @@ def _run_command(argv: Sequence[str] | None) -> int:
             args.arguments = arguments  # for a command that proposes a variant of itself
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
+            if argv is None and args.command != "check":  # a caller from Python keeps its environment
+                _hide_secrets(args)
             # Control characters cannot reach the terminal. A check ends with its verdict, even if its pipe is closed.
             with escaped_output(outlives_reader=arguments[:1] == ["check"]):
                 code = _call_main(args)
@@ -251,6 +253,12 @@ def _run_command(argv: Sequence[str] | None) -> int:
     except Exception as error:  # noqa: BLE001 - our own bug: print the traceback
         return _on_unexpected(error, as_json="--json" in arguments)
     return code
+
+
+def _hide_secrets(args: argparse.Namespace) -> None:
+    from splitbrain.harness.definition.config.credentials import shell  # noqa: PLC0415 - not for `check`
+
+    shell.hide_secrets(exceptions=getattr(args, "pass_env", None) or ())
 
 
 def _call_main(args: argparse.Namespace) -> int:

@@ -202,7 +202,7 @@ def quick_tier_stays_offline(request, monkeypatch, absent_engine):
 @pytest.fixture(autouse=True)
 def forget_secrets(monkeypatch):
     """The secrets of one test must not mask the output of the next, or keep it from storing its nodes' data."""
-    monkeypatch.setattr("splitbrain.harness.definition.config.credentials.masking._known", set())
+    monkeypatch.setattr("splitbrain.harness.definition.config.credentials.masking._known", {})
     monkeypatch.setattr("splitbrain.harness.definition.config.credentials.masking._public", set())
 
 

@@ -1,12 +1,8 @@
-"""Finds the secrets of a Compose deployment, a running container or our environment, and registers them for masking.
+"""Finds the secrets of a Compose deployment or a running container, and registers them for masking.
 
-Only the credential itself is registered, never the URL or the command around it. The names of services, images, users
-and databases are declared public, because a development stack often reuses one of them as its password.
-
-In variables, build arguments and labels, a value is secret if it has a secret's name, or has at least 16 characters and
-a name that ends in `_KEY` or `_SALT`. Switches and paths are not. Commands, health checks and configs are searched for
-credentials in URLs and SQL, and after flags such as `redis-cli -a`. Each line of a Compose secret counts, except for
-certificates.
+Variables, build arguments, labels, commands, health checks and configs are searched (`credentials.search`). Each line
+of a Compose secret counts, except for certificates. The names of services, images, users and databases are declared
+public, because a development stack often reuses one of them as its password.
 """
 
 from __future__ import annotations
@@ -14,51 +10,25 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shlex
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.container_spec import unescaped
-from splitbrain.harness.definition.config.credentials import masking
-from splitbrain.harness.definition.config.credentials.detection import embedded_secrets, is_secret_name
+from splitbrain.harness.definition.config.credentials import masking, search, shell
+from splitbrain.harness.definition.config.credentials.detection import is_secret_name
 
 FILE_CHARS_MAX = 64 << 10
 PIECE_CHARS_MAX = 1024  # a longer line of a secret file is masked in pieces
-SCRIPT_DEPTH_MAX = 3  # of scripts that are quoted inside scripts
-KEY_CHARS_MIN = 16  # `STRIPE_KEY` is told from `SORT_KEY` by the length of its value
 
-_KEY_NAME = re.compile(r"(?i)(?<!gpg)(?<!public)(?<!routing)[_.-](?:key|salt|pepper)$")
 _IDENTITY_NAME = re.compile(r"(?i)(?:user(?:_?name)?|(?:db|database)(?:_?name)?)$")
-#: Names that mention a secret, but only configure its use.
-_SETTING_NAME = re.compile(
-    r"(?i)^(?:old)?pwd$|[_.-](?:algorithm|audience|domain|endpoint|host|port|issuer|plugin|policy|provider|"
-    r"expiry|expiration|expires_in|lifetime|seconds|minutes|hours|days|user|username)$"
-)
-#: A switch, a shell variable, a path, or the next flag.
-_NOT_A_SECRET = re.compile(
-    r"(?i:true|false|none|null|enabled?|disabled?|required|optional)"
-    r"|\$[A-Z_][A-Z0-9_]*|\$[({].*|(?:/[a-z0-9_.-]+){2,}|--[a-zA-Z_-]+(?:=.*)?"
-)
-#: Passwords in SQL, and in the configuration of Redis.
-_STATEMENT = re.compile(
-    r"""(?i)(?:password|identified by) +'([^']+)'|(?:requirepass|masterauth) +([^\s"';]+)"""
-)
 _ASSIGNMENT = re.compile(
     r"""(?m)^[ \t]*(?:export +)?([\w.-]+) *[=:] *(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|(.*?)(?: +#.*)?[ \t]*$)"""
 )
 _ESCAPE = re.compile(r'\\([nrt\\"$])')
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"}
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*|-----[A-Z ]+-----")
-#: The short flag that takes a password, for the clients that health checks and setup jobs commonly run.
-_PASSWORD_FLAGS = {
-    **dict.fromkeys(("redis-cli", "valkey-cli", "keydb-cli"), "-a"),
-    **dict.fromkeys(("mysql", "mysqladmin", "mysqldump", "mariadb", "mariadb-admin"), "-p"),
-    **dict.fromkeys(("mongo", "mongosh", "cqlsh", "cypher-shell", "rabbitmqadmin", "sshpass"), "-p"),
-    **dict.fromkeys(("sqlcmd", "mosquitto_pub", "mosquitto_sub"), "-P"),
-    **dict.fromkeys(("ldapsearch", "ldapwhoami", "ldapadd"), "-w"),
-}
 
 
 def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
@@ -66,7 +36,9 @@ def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
     services = document.get("services") or {}
     for name, service in services.items():
         _register_service(name, unescaped(service or {}), directory)
-    for secret in filter(None, (document.get("secrets") or {}).values()):
+    for name, secret in (document.get("secrets") or {}).items():
+        if not secret:
+            continue
         if "file" in secret:
             content = _read(directory / secret["file"])
         else:
@@ -77,26 +49,27 @@ def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
             for piece in textwrap.wrap(
                 line.strip(), PIECE_CHARS_MAX, expand_tabs=False, replace_whitespace=False
             ):
-                masking.register(piece)
-    for config in filter(None, (document.get("configs") or {}).values()):
+                masking.register(piece, f"the Compose secret {name}")
+    for name, config in (document.get("configs") or {}).items():
+        if not config:
+            continue
         content = (
             _read(directory / config["file"]) if "file" in config else unescaped(config.get("content", ""))
         )
-        _register(secret for line in content.splitlines() for secret in _in_text(line))
+        _register(search.in_lines(content), f"the Compose config {name}")
     # An interpolated variable may end up where nothing marks it as a secret.
     texts = "\n".join(_strings(unescaped(document)))
-    _register(secret for secret in _in_variables(_project_variables(directory)) if secret in texts)
+    for name, value in _project_variables(directory).items():
+        _register(
+            (secret for secret in search.in_variable(name, value) if secret in texts), f"the variable {name}"
+        )
 
 
 def register_unresolved_secrets(file: Path) -> None:
     """Register the secrets in the text of a Compose file that Compose has rejected, since its error may quote them."""
-    _register(secret for line in _read(file).splitlines() for secret in _in_text(line))
-    _register(_in_variables(_read_variables(file.parent / ".env")))
-
-
-def register_inherited_secrets() -> None:
-    """Register the secrets in this process's environment, which adapters and some nodes inherit."""
-    _register(_in_variables(os.environ))
+    _register(search.in_lines(_read(file)), file.name)
+    for name, value in _read_variables(file.parent / ".env").items():
+        _register(search.in_variable(name, value), f"the variable {name}")
 
 
 def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
@@ -133,70 +106,21 @@ def _register_service(name: str, service: Mapping[str, Any], directory: Path) ->
         service.get("labels"),
         (service.get("logging") or {}).get("options"),
     ):
-        _register(_in_variables(_variables(table)))
-    _register(_in_text(build.get("context", "")))
+        for variable, value in _variables(table).items():
+            _register(search.in_variable(variable, value), f"the variable {variable}")
+    _register(search.in_lines(build.get("context", "")), f"the build context of {name}")
     hooks = (*(service.get("post_start") or ()), *(service.get("pre_stop") or ()))
     for command in (
         [service.get("entrypoint"), service.get("command")],
         (service.get("healthcheck") or {}).get("test"),
         *(hook.get("command") for hook in hooks),
     ):
-        _register(_in_command(list(_strings(command))))
+        _register(search.in_command(list(_strings(command))), f"a command of {name}")
 
 
-def _register(candidates: Iterable[str]) -> None:
-    for candidate in candidates:
-        if not _NOT_A_SECRET.fullmatch(candidate):
-            masking.register(candidate)
-
-
-def _in_variables(variables: Mapping[str, str]) -> Iterator[str]:
-    for name, value in variables.items():
-        is_key = _KEY_NAME.search(name) and len(value) >= KEY_CHARS_MIN
-        if is_key or (is_secret_name(name) and not _SETTING_NAME.search(name)):
-            yield value
-            if name.lower().endswith(("auth", "credentials")):  # USER:PASSWORD or USER/PASSWORD
-                yield re.split(r"[:/]", value, maxsplit=1)[-1]
-        yield from _in_command([value])
-
-
-def _in_command(words: Sequence[str], depth: int = 0) -> Iterator[str]:
-    """Yield the secrets in a command line, each word of which may be a script.
-
-    >>> sorted(set(_in_command(["sh", "-c", "redis-cli -p 6379 -a 'one two' ping; serve --token three"])))
-    ['one two', 'three']
-    """
-    password_flag = None
-    for word, following in zip(words, [*words[1:], ""], strict=False):
-        if word in (";", "&&", "||", "|"):
-            password_flag = None
-        password_flag = _PASSWORD_FLAGS.get(word.rpartition("/")[2], password_flag)
-        name, equals_sign, value = word.partition("=")
-        if password_flag and word.startswith(password_flag):
-            yield word.removeprefix(password_flag) or following
-        elif name in ("-u", "--user"):
-            password = (value or following).partition(":")[2]
-            yield "" if password.isdigit() else password  # not UID:GID
-        elif re.fullmatch(r"--?[\w.-]+", name) and is_secret_name(name) and not _SETTING_NAME.search(name):
-            yield value if equals_sign else following
-        yield from _in_text(word)
-        if depth < SCRIPT_DEPTH_MAX and len(word.split()) > 1:
-            yield from _in_command(_shell_words(word), depth + 1)
-
-
-def _shell_words(script: str) -> list[str]:
-    lexer = shlex.shlex(script.replace("\\\n", " "), posix=True, punctuation_chars=";&|")
-    lexer.whitespace_split, lexer.commenters = True, ""
-    try:
-        return list(lexer)
-    except ValueError:  # an unbalanced quote
-        return script.split()
-
-
-def _in_text(text: str) -> Iterator[str]:
-    for secret in embedded_secrets(text):
-        yield from (secret, secret.partition(",")[0])  # some connection strings are separated by commas
-    yield from map("".join, _STATEMENT.findall(text))
+def _register(secrets: Iterable[str], source: str) -> None:
+    for secret in secrets:
+        masking.register(secret, source)
 
 
 def _variables(table: Mapping[str, Any] | Sequence[str] | None) -> dict[str, str]:
@@ -211,7 +135,7 @@ def _project_variables(directory: Path) -> dict[str, str]:
     variables: dict[str, str] = {}
     for file in (directory / ".env", *map(Path, os.environ.get("COMPOSE_ENV_FILES", "").split(","))):
         variables |= _read_variables(file)
-    return variables | dict(os.environ)
+    return variables | shell.whole_environment()
 
 
 def _read_variables(file: Path) -> dict[str, str]:

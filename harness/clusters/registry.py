@@ -17,6 +17,7 @@ from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.config import Config, availability
 from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.settings import require_variables
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.tuning import system_of
@@ -124,9 +125,7 @@ def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Clu
     """Create the cluster for a plan, not yet opened. Only a simulated one can do without a run directory."""
     _check_driver(plan.config, system)
     if system.service is not None and system.service.access == "adapter":
-        from splitbrain.harness.clusters import deployment_secrets  # noqa: PLC0415 - slow to load
-
-        deployment_secrets.register_inherited_secrets()  # an adapter can give any of them to a node
+        shell.register_visible_secrets()  # an adapter can give any of them to a node
     return _provider_for(plan.config).create(plan, system, run_dir)
 
 

@@ -32,7 +32,6 @@ from splitbrain.harness.commands.run import (
     subject_of_plan,
 )
 from splitbrain.harness.definition.config import addresses, flags
-from splitbrain.harness.definition.config.credentials import masking
 from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.config.validation import mistakes
@@ -108,7 +107,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="where the new run is stored (default: next to the original run; if FOLDER is not a run, the "
         "directory given in its plan.json)",
     )  # fmt: skip
-    flags.add_flags(parser, [SETTINGS["system_options"], SETTINGS["image"]], {})
+    flags.add_flags(parser, [SETTINGS["system_options"], SETTINGS["image"], SETTINGS["pass_env"]], {})
     add("--jobs", type=int, metavar="N", help=pool.REAL_JOBS_HELP)
     add_node_flag(parser)
     add_leave_running_flag(parser)
@@ -351,6 +350,8 @@ def _other_version(recorded_by: version.Version | None) -> str:
 def _notes_on_stop(execution: Execution) -> Iterator[str]:
     """Yield where `--until` has left the data."""
     if execution.plan.until_s is not None:
-        kept = "logs, but not their data, which may hold secrets," if masking.known() else "data and logs"
+        kept = "data and logs"
+        if secrets := execution.results.facts.secrets:
+            kept = f"logs, but not their data, which may hold a secret ({', '.join(secrets)}),"
         yield f"stopped at {execution.results.sim_seconds:g} s; the nodes' {kept} are in {execution.run_dir / 'nodes'}"
         yield from execution.results.facts.debugger

@@ -24,8 +24,9 @@ from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.commands.recording import kept, new_run
 from splitbrain.harness.commands.run import add_node_flag, print_conclusion, print_evidence, subject_of_plan
 from splitbrain.harness.definition import plan as plans
-from splitbrain.harness.definition.config import addresses, durations
+from splitbrain.harness.definition.config import addresses, durations, flags
 from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError
 from splitbrain.harness.report import summary
@@ -74,6 +75,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add("--jobs", type=int, metavar="N", help=pool.REAL_JOBS_HELP)
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
+    flags.add_flags(parser, [SETTINGS["pass_env"]], {})
     add_node_flag(parser)
     add("--verbose", action="store_true", help="print each attempt, and the whole timeline of the shrunk run")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")

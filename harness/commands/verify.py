@@ -35,6 +35,7 @@ from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.commands.run import subject_line
 from splitbrain.harness.definition.config import Config, Resolved, availability, flags
 from splitbrain.harness.definition.config.cluster_kinds import CLUSTER_KINDS
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.obstacles import PAYLOADS, WITHOUT_FAULTS, WORKLOADS
 from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.config.resolve import overlay, resolve
@@ -264,6 +265,8 @@ def _conclude(
         untested = UNTESTED_WITHOUT_PROBE
     notes = (untested, node_errors and f"the nodes logged exceptions: {node_errors}", duration)
     rows: list[Line] = [f"note: {note}" for note in notes if note]
+    if exit_code != EXIT_VALID and shell.advice():
+        rows.append(f"note: {shell.advice()}")
     if logs:
         rows.append(Row("logs", logs))
     else:

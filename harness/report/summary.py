@@ -117,11 +117,12 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
     counts = [*report.fault_rows(results, len(execution.plan.faults)), Row("ops", _operations(execution))]
     if is_verbose:  # the evidence has all else
         return counts
-    repeatability = report.exactness(facts)[:EXACTNESS_LINES_MAX]
+    remarks = report.exactness(facts)[:EXACTNESS_LINES_MAX]
     if facts.date_advice and results.verdict != "valid":
-        repeatability.append(facts.date_advice)
+        remarks.append(facts.date_advice)
+    remarks += report.withheld_lines(results)
     if results.failure is not None or results.verdict == "invalid":
-        return [*report.server_lines(facts), *repeatability]
+        return [*report.server_lines(facts), *remarks]
 
     lines = [*report.server_lines(facts), *counts]
     notes: list[str] = []
@@ -135,7 +136,7 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
         lines += [*used_excuses.rows(results.excuses), *_coverage(execution)]
     elif figures := exercise.of_checks(execution.checks):
         notes += figures.busy_machine_notes()
-    lines += [*notes, *report.node_clock_lines(facts), *repeatability]
+    lines += [*notes, *report.node_clock_lines(facts), *remarks]
     return notes_last(lines)
 
 

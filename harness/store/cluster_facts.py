@@ -40,6 +40,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         restarts_by_node: how often each real node was started again, up to the last time that it was ready.
         services: the service of each node of a deployment.
         left_behind, removal: see `harness.store.left_behind`.
+        secrets: where the secrets come from for which evidence is withheld, such as "the variable DB_PASSWORD".
         programs, environment: digests or versions of all that a virtual run depends on, by name.
         refused_calls: see `harness.store.refused_calls`.
         is_exact: whether a second run had the same events; None if there was none. If not, `divergence` says where.
@@ -63,6 +64,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
     left_behind: str = ""
     removal: str = ""
+    secrets: tuple[str, ...] = ()
 
     client_nodes: tuple[str, ...] | None = None
     services: dict[str, str] = {}

@@ -10,6 +10,7 @@ from typing import Any
 
 from splitbrain.harness.addons.asyncio.sim.patches import install as patches
 from splitbrain.harness.definition.config import own_code
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.resolve import Resolved, resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.search.subjects.settings import setup_of
@@ -38,6 +39,7 @@ def load_test(test: str) -> Declaration:
     Raises:
         ConfigError: it does not exist, or needs pytest.
     """
+    shell.give_all()
     with patches.importing():
         function = own_code.load("scenario", test, "FUNCTION")
     if not callable(function):

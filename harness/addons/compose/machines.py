@@ -58,6 +58,7 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.drivers.base import Service
 from splitbrain.harness.definition.drivers.node_commands import CommandResult
 from splitbrain.harness.definition.plan import Plan
@@ -209,6 +210,7 @@ class ComposeMachines(Machines):
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
+            env=shell.whole_environment(),
         )
         try:
             async with asyncio.timeout(UP_TIMEOUT_S):

@@ -37,6 +37,7 @@ from splitbrain.harness.clusters.docker.engine import (
 from splitbrain.harness.clusters.docker.leftovers import networks_and_volumes, remove, this_host
 from splitbrain.harness.clusters.real.host.docker_context import context_name
 from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.process.command_cache import once_per_command
@@ -148,6 +149,7 @@ def run_compose(
             errors="replace",
             check=False,
             timeout=timeout_s,
+            env=shell.whole_environment(),
         )
     except subprocess.TimeoutExpired:
         raise SetupError(f"{label_of(files)}: Compose did not finish within {timeout_s:g} s") from None

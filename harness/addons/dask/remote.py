@@ -24,6 +24,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.definition import plan as plans
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.report.archive.listing import files_of
 from splitbrain.harness.search.subjects.base import Result, Task, error_result
 from splitbrain.harness.search.sweep import pool
@@ -132,7 +133,8 @@ def pack(work: Callable[[Task], Result], task: Task) -> Parcel:
 
 def serve(parent: int) -> None:
     """Run as the child of a worker thread: execute the tasks on standard input until it closes."""
-    pool.begin_worker(parent)
+    shell.hide_secrets()
+    pool.begin_worker(parent, shell.secrets())
     with os.fdopen(os.dup(0), "rb") as requests, os.fdopen(os.dup(1), "wb") as responses:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # user code must not reach the pipes
         os.dup2(2, 1)  # what it prints goes to standard error

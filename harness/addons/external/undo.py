@@ -33,7 +33,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from splitbrain.harness.addons.external.cluster import POLL_S, endpoints_of, report, warn
-from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.definition.drivers.contract import Node
@@ -124,7 +124,7 @@ def main() -> int:
     parser.add_argument("--after", type=json.loads, help="the injection whose processes to wait for")
     parser.add_argument("--unfinished", action="store_true", help="the injection has not returned")
     args = parser.parse_args()
-    register_inherited_secrets()  # so that `mask` hides passwords from the environment
+    shell.register_visible_secrets()  # so that `mask` hides passwords from the environment
     try:
         why_maybe_active = _undo(args)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code may raise anything

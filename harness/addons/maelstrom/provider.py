@@ -7,8 +7,8 @@ from pathlib import Path
 
 from splitbrain.harness.addons.maelstrom.cluster import MaelstromCluster, tracer_of
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.clusters.sim import provider as simulator
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.references import resolve
 from splitbrain.harness.definition.config.credentials.settings import map_arguments
 from splitbrain.harness.definition.drivers.base import Driver
@@ -43,7 +43,7 @@ def check(plan: Plan, system: Driver) -> None:
 
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
-    register_inherited_secrets()
+    shell.register_visible_secrets()
     simulator.check(plan, system)
     # `resolve` replaces the references to credentials in the command by their values.
     return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)

@@ -129,7 +129,8 @@ class VirtualCluster(RealCluster):
             raise
         self._is_open = True
         if (capture := self.machines.traffic.capture) is not None:
-            capture.opened_us, capture.has_secrets = self._loop.opened_ns // 1000, self.machines.has_secrets()
+            capture.opened_us = self._loop.opened_ns // 1000
+            capture.has_secrets = bool(self.machines.secret_sources())
         # Read a node's log whenever the node has run. Polling would give the lines of different nodes the same time.
         for name in self.machines.nodes:
             self.machines.hosts[name].on_output = functools.partial(self._note_output, name)
@@ -155,7 +156,8 @@ class VirtualCluster(RealCluster):
         machines, self._until_us = self.machines, sim_loop.NEVER_US
         if (node := machines.plan.debugged_node) is not None:
             folder = machines.directory / "nodes"
-            self._debugger_messages = debug(machines.hosts[node], folder, has_secrets=machines.has_secrets())
+            has_secrets = bool(machines.secret_sources())
+            self._debugger_messages = debug(machines.hosts[node], folder, has_secrets=has_secrets)
         self.interrupt()
 
     async def kill(self, node: str) -> None:

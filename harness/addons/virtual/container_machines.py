@@ -82,11 +82,15 @@ class ContainerMachines(VirtualMachines):
             commands, self._disk_options(name), self._on_site if has_sites else None, preparations
         )
 
-    def has_secrets(self) -> bool:
-        variables = (pair for container in self.containers.values() for pair in container.variables.items())
-        mounts = (mount for blueprint in self._blueprints.values() for mount in blueprint.mounts)
-        has_secret_files = any(mount.target.startswith(SECRETS) for mount in mounts)
-        return super().has_secrets() or has_secret_files or any(is_secret(*pair) for pair in variables)
+    def secret_sources(self) -> list[str]:
+        sources = set(super().secret_sources())
+        for container in self.containers.values():
+            variables = container.variables.items()
+            sources.update(f"the variable {name}" for name, value in variables if is_secret(name, value))
+        for blueprint in self._blueprints.values():
+            targets = (mount.target for mount in blueprint.mounts)
+            sources.update(f"the file {target}" for target in targets if target.startswith(SECRETS))
+        return sorted(sources)
 
     def finish_installation(self) -> None:
         """Sync the files that the entry points have set up: a power loss should test the servers, not their setup."""

@@ -179,7 +179,7 @@ class DeploymentMachines(ContainerMachines):
                 container.health.expire()
 
     def _save_data(self) -> None:
-        if self.keeps_all_data and not self.has_secrets():
+        if self.keeps_all_data and not self.secret_sources():
             super()._save_data()
 
     def facts(self) -> dict[str, Any]:

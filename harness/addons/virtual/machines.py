@@ -215,10 +215,6 @@ class VirtualMachines(Machines):
         directories = self._disks[host].directories if host in self._disks else ()
         return [word for directory in directories for word in ("--disk", str(directory))]
 
-    def has_secrets(self) -> bool:
-        """Return whether the memory of a node may hold a secret."""
-        return bool(masking.known())
-
     def finish_installation(self) -> None:
         """Do nothing. This hook for subclasses is called when the cluster is ready for the first time."""
 

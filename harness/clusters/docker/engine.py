@@ -31,6 +31,7 @@ from docker.models.resource import Model
 import docker
 from splitbrain.harness.clusters.docker import inside
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux.network import NetworkError
 
@@ -64,7 +65,9 @@ def connect_engine() -> Engine:
     """Connect to the engine of DOCKER_HOST or of the current context; raise `SetupError` with a remedy on failure."""
     engine_address()  # raises for an unknown Docker context, for which the SDK would take the local engine
     try:
-        return inside.Client.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
+        return inside.Client.from_env(
+            timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX, credstore_env=shell.whole_environment()
+        )
     except ENGINE_ERRORS as error:
         raise SetupError(f"cluster 'docker': {_why_unreachable(error)}") from None
 

@@ -40,6 +40,7 @@ from splitbrain.harness.clusters.docker.engine import (
 from splitbrain.harness.clusters.docker.run_containers import temporary
 from splitbrain.harness.clusters.real.host import bundle, measurement_cache, scratch
 from splitbrain.harness.clusters.real.preflight import BYPASSES, CLOCK_HELP
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.paths import is_image_archive
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import shim
@@ -187,7 +188,14 @@ def find_base(client: Engine, wanted: str | None, log: Log) -> str:
 def _make_base() -> None:
     argv = ["sh", str(dockerfiles() / "make-base"), BASE]
     try:
-        result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=BASE_TIMEOUT_S)  # noqa: S603
+        result = subprocess.run(  # noqa: S603
+            argv,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=BASE_TIMEOUT_S,
+            env=shell.whole_environment(),
+        )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise SetupError(f"image {BASE}: {error}; make it by hand with docker/make-base") from None
     if result.returncode:

@@ -14,7 +14,6 @@ from pathlib import Path
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.clusters.local.machines import LocalMachines, build_shims
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.faults import shims
@@ -22,6 +21,7 @@ from splitbrain.harness.clusters.real.faults.examination import unbuildable_shim
 from splitbrain.harness.clusters.real.host import balancer, measurement_cache, scratch
 from splitbrain.harness.clusters.real.host.cgroups import Groups, limits_of
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import ConfigError, SetupError
@@ -94,5 +94,5 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    register_inherited_secrets()
+    shell.register_visible_secrets()
     return RealCluster(LocalMachines(plan, system.service, run_dir, backends.choose(_cached_probe())))

@@ -35,7 +35,7 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.replicas import Write
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
-from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.definition.config.credentials import masking, shell
 from splitbrain.harness.definition.drivers.base import CommittedRequests
 from splitbrain.harness.definition.drivers.transport import Transport
 from splitbrain.harness.errors import ConnectionLost, CutShort, Interrupted, RefusedCall, SetupError
@@ -139,6 +139,8 @@ class RealCluster(RealTarget, OptionalFeatures):
                 raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None
             if isinstance(error, NetworkError):  # e.g. a busy machine was too slow to start a network tool
                 raise SetupError(f"cluster {self.kind!r}: {error}") from None
+            if isinstance(error, SetupError) and isinstance(self.access, AdapterAccess):
+                error.args = (shell.with_advice(str(error)),)
             raise
         self._loop.start_clock()
         self.supervisor.restarts.note_ready()
@@ -483,6 +485,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             "nodes_stopped_by_their_disk": excused["disk-error"],
             "nodes_stopped_by_other_faults": excused.total() - excused["disk-error"],
             **(self._application_facts() if machines.plan.is_application else {}),
+            **({"secrets": secrets} if (secrets := machines.secret_sources()) else {}),
             **machines.facts(),
         }
 

@@ -27,6 +27,7 @@ from splitbrain.harness.clusters.real.faults.shims import ShimFiles
 from splitbrain.harness.clusters.real.host.cgroups import limits_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.definition.config.credentials import masking
 from splitbrain.harness.definition.drivers.base import (
     Service,
 )
@@ -155,6 +156,10 @@ class Machines(ABC):
     def facts(self) -> dict[str, Any]:
         """Return what this kind of cluster adds to the results."""
         return {}
+
+    def secret_sources(self) -> list[str]:
+        """Name the secrets that the nodes' memory, messages or files may hold."""
+        return masking.sources()
 
     def finished_nodes(self) -> list[str]:
         """Return the nodes that turned out to be one-shot jobs."""

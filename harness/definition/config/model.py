@@ -141,6 +141,8 @@ class Config(
         leaderless: whether the system has no leader, although its adapter has `leads`.
         stop_after_faults: whether the load ends once all faults are over and the system has served for a while.
         added_faults: kinds of fault to inject beside `faults` or their defaults. A sweep keeps all its kinds of run.
+        pass_env: the variables of the shell that reach the adapter, its clients and its nodes, although they look like
+            secrets; see docs/secrets.md.
     """
 
     cluster: str = "sim"
@@ -208,6 +210,7 @@ class Config(
     leaderless: bool = False
     stop_after_faults: bool = False
     added_faults: tuple[str, ...] = ()
+    pass_env: tuple[str, ...] = ()
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

@@ -20,6 +20,7 @@ from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness import parts
 from splitbrain.harness.definition.config import addresses, dates
 from splitbrain.harness.definition.config.credentials.masking import mask_value
+from splitbrain.harness.definition.config.credentials.settings import give_named_variables
 from splitbrain.harness.definition.config.model import Config, explicit_settings
 from splitbrain.harness.definition.config.own_code import absolute, short
 from splitbrain.harness.definition.config.paths import anchored, with_absolute_paths
@@ -214,7 +215,7 @@ def located(config: Config, beside: Path | None = None) -> Config:
     require_runnable(config)
     if beside is not None:
         config = replace(config, **anchored(asdict(config), (beside, Path()), config.cluster))
-    return with_absolute_paths(
+    config = with_absolute_paths(
         replace(
             config,
             faults=tuple(kind for kind in split_lists(config.faults) if kind != "none"),
@@ -222,3 +223,5 @@ def located(config: Config, beside: Path | None = None) -> Config:
             date=dates.as_absolute(config.date),
         )
     )
+    give_named_variables(config)  # an adapter may read them when it is imported
+    return config

@@ -198,6 +198,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "files, as in Compose",
         ),
         Setting(
+            "pass_env", "--pass-env", "NAME", owner="system",
+            help="let the adapter, its clients and its nodes see this variable of your shell, which looks like a "
+            "secret; repeatable",
+        ),
+        Setting(
             "ssh_key", "--ssh-key", "FILE", path="file", owner="machine",
             help="with --cluster ssh: the private key (default: those that ssh would offer)",
         ),

@@ -117,6 +117,11 @@ def require_runnable(config: Config) -> None:
             raise _not_allowed(row, value)
         if row.is_size and row.limits and not 0 < value <= SIZE_TOLERANCE * row.limits[1]:
             raise _not_allowed(row, value)
+    if not all(name.isidentifier() for name in config.pass_env):  # do not quote it: it may hold a secret
+        message = (
+            "pass_env takes only names of variables, such as DB_PASSWORD; set their values in your shell"
+        )
+        raise ConfigError(message, setting="pass_env")
     image = config.image
     if (
         image is not None

@@ -29,6 +29,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.detection import is_secret
 from splitbrain.harness.definition.config.credentials.masking import known, mask
 from splitbrain.harness.definition.config.obstacles import Obstacle
@@ -229,11 +230,12 @@ class ExternalService(Service):
             )  # fmt: skip
         except Exception as error:
             frame = traceback.extract_tb(error.__traceback__)[-1]
-            raise ConfigError(
+            message = (
                 f"the system {self.name} does not say how a node is started: {type(error).__name__}: "
                 f"{mask(str(error))} ({Path(frame.filename).name}, line {frame.lineno}); fix its `{method}`, see "
                 "docs/own-system.md"
-            ) from error
+            )
+            raise ConfigError(shell.with_advice(message)) from error
 
     def serving_argv(self) -> list[str]:
         """Return the command line of the clients' process."""

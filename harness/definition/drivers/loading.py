@@ -9,6 +9,7 @@ from typing import Any, cast
 
 from splitbrain.checkers.plugins.own_code import is_place
 from splitbrain.harness import parts
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.masking import register
 from splitbrain.harness.definition.config.own_code import made
 from splitbrain.harness.definition.drivers.contract import System
@@ -29,7 +30,10 @@ def system_at(name: str) -> System:
     if not is_place(name):  # not an import spec either
         known = ["raft", *parts.load("built-in adapters").names()]
         raise ConfigError(f"{unknown_name('system', name, known)}, or give your own as FILE.py:CLASS")
-    adapter = made("--system", name, "docs/own-system.md")  # imports the class, and instantiates it
+    try:
+        adapter = made("--system", name, "docs/own-system.md")  # imports the class, and instantiates it
+    except ConfigError as error:
+        raise ConfigError(shell.with_advice(str(error))) from error.__cause__
     if not isinstance(adapter, System):
         raise ConfigError(
             f"--system {name}: that is a {type(adapter).__name__}; give a subclass of splitbrain.System, see "
@@ -47,8 +51,8 @@ def load_adapter(place: str, read_secrets: Callable[[], Mapping[str, Any]] = dic
     name, options, *secret_names = spec
     given = read_secrets() if secret_names else {}
     secrets = {option: value for option, value in given.items() if option in secret_names}
-    for secret in secrets.values():
-        register(secret)
+    for option, secret in secrets.items():
+        register(secret, f"the option {option}")
     system = with_options(system_at(name), options | secrets)
     register_secrets_of(system)
     # A virtual cluster runs real processes deterministically. There, the times of later garbage collections must not

@@ -17,6 +17,7 @@ from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.detection import is_secret
 from splitbrain.harness.definition.config.credentials.references import resolve
+from splitbrain.harness.definition.config.credentials.settings import give_named_variables
 from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.drivers.base import Driver
 from splitbrain.harness.definition.drivers.options import ON_NODE
@@ -86,6 +87,7 @@ def _nests_secret(name: str, value: Any) -> bool:
 
 def system_of(config: Config) -> Driver:
     """Return the driver that the configuration names, with its options, or raise `ConfigError`."""
+    give_named_variables(config)
     system = tuned(drivers.by_name(config.system), config.system_options)
     if config.binaries is None and (config.image is None or config.compose_file):
         return system

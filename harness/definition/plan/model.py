@@ -25,7 +25,7 @@ from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
 from splitbrain.harness import parts
 from splitbrain.harness.definition import drivers, migrations, workloads
 from splitbrain.harness.definition.config import Config, located, paths, validate
-from splitbrain.harness.definition.config.credentials.settings import concealed
+from splitbrain.harness.definition.config.credentials.settings import concealed, give_named_variables
 from splitbrain.harness.definition.config.model import Repeatability
 from splitbrain.harness.definition.config.system_profiles import (
     DATABASE,
@@ -532,6 +532,7 @@ def read_adapted(path: Path, adapt: Callable[[Plan], Plan], *, allow_code: bool)
         plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
     )
     plan = adapt(plan)
+    give_named_variables(plan.config)
     is_stored_run = path.name == "plan.json" and any(path.parent.glob("history.jsonl*"))
     if is_stored_run:
         require_runnable(plan.config)  # a stored plan may have settings outside the limits

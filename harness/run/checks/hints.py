@@ -1,10 +1,11 @@
-"""Names the declaration with which a failure would be the system's design, and no bug."""
+"""Names the declaration or setting that a test may lack, so that its failure would be no bug."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
 from splitbrain.checkers import Op
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.drivers.damaged_values import undecoded_hint
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.components import EVENTUAL_CHECKERS, Components
@@ -13,6 +14,19 @@ from splitbrain.harness.run.checks.design import design_of
 from splitbrain.harness.store.facts import RunRecord
 
 READS_OF_DELETED_MIN = 2
+#: The codes of `unknown` that a missing password may cause.
+ADAPTER_FAILURES = frozenset(
+    {
+        "no-success",
+        "node-crashed",
+        "adapter-error",
+        "unavailable",
+        "not-recovered",
+        "inactive-node",
+        "fault-failed",
+        "harness-error",
+    }
+)
 OPERATOR_HINT = (
     "if a total outage needs an operator, set total_outage_needs_operator = True in the adapter, or define "
     "`recover_from_total_outage`"
@@ -31,10 +45,13 @@ def hints_for(
 ) -> Iterator[str]:
     """Yield the hints that fit the failed checks of a run."""
     config, system = components.config, components.system
+    runs_user_code = system.adapter is not None or bool(system.command)
+    if runs_user_code and shell.advice() and any(check.code in ADAPTER_FAILURES for check in checks):
+        yield shell.advice()
     failed = {check.name for check in checks if check.valid == "invalid"}
     if not failed:
         return
-    if system.adapter is None or system.service is None:  # every hint is about an adapter
+    if system.adapter is None or system.service is None:  # every further hint is about an adapter
         return
     if undecoded := _undecoded_read(ops):  # wrong values explain any failure, so other hints would mislead
         yield undecoded

@@ -237,8 +237,17 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         *node_clock_lines(result.facts),
         *exactness(result.facts),
         result.valid is not True and result.facts.date_advice,
+        *withheld_lines(result),
     ]
     return [one_message(str(line)) for line in lines if line]
+
+
+def withheld_lines(result: Results) -> list[str]:
+    """Return a note that names the secrets for which a run that has not passed keeps less evidence."""
+    if result.valid is True or not result.facts.secrets:
+        return []
+    sources = ", ".join(result.facts.secrets)
+    return [f"note: the nodes' data and messages are withheld, since they may hold a secret: {sources}"]
 
 
 def server_lines(facts: Facts) -> list[Line]:

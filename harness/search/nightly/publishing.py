@@ -26,6 +26,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.verdict.text import one_line
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.search.reproduce.corpus import STILL_FAILS, FailureRecord
 from splitbrain.harness.store.files import CONFIRMATION, FAILURE
@@ -83,7 +84,7 @@ class Repository:
         # Until git has named the root, run it in the nearest parent that exists.
         self._root = next(parent for parent in folder.parents or [folder] if parent.is_dir())
         self._environment = (
-            _IDENTITY | dict(os.environ) | {"GIT_LITERAL_PATHSPECS": "1", "GIT_TERMINAL_PROMPT": "0"}
+            _IDENTITY | shell.whole_environment() | {"GIT_LITERAL_PATHSPECS": "1", "GIT_TERMINAL_PROMPT": "0"}
         )
         try:
             self._root = Path(self._git("rev-parse", "--show-toplevel"))

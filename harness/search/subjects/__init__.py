@@ -23,6 +23,7 @@ import msgspec
 from splitbrain.checkers.validity import Validity
 from splitbrain.harness import parts
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.credentials.settings import give_named_variables
 from splitbrain.harness.errors import DisagreementError
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Subject, Task, error_result
 
@@ -41,6 +42,7 @@ def run_task(task: Task) -> Result:
     """Run one seed of any subject. An exception becomes an unknown result that names it."""
     started_s = time.monotonic()
     try:
+        give_named_variables(task.config)
         result = subject_of(task.config).run(task)
     except DisagreementError as error:
         result = Result(

@@ -20,7 +20,7 @@ import signal
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import (
     FIRST_COMPLETED,
     BrokenExecutor,
@@ -35,6 +35,7 @@ from queue import Empty, SimpleQueue
 from types import FrameType
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, postponed
 
@@ -122,7 +123,7 @@ def local(jobs: int) -> MakeExecutor:
     parent = os.getpid()
     # A worker watches its parent process, which must not be the fork server that Python 3.14 uses by default.
     context = get_context("fork" if get_start_method() == "forkserver" else None)
-    return lambda: _Processes(jobs, context, initializer=begin_worker, initargs=(parent,))
+    return lambda: _Processes(jobs, context, initializer=begin_worker, initargs=(parent, shell.secrets()))
 
 
 class _Processes(ProcessPoolExecutor):
@@ -144,8 +145,9 @@ class _Processes(ProcessPoolExecutor):
             worker.kill()
 
 
-def begin_worker(parent: int) -> None:
+def begin_worker(parent: int, secrets: Mapping[str, str]) -> None:
     """Initialize a worker: leave Ctrl-C to the parent, and exit cleanly on a stop signal or the parent's death."""
+    shell.inherit(secrets)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     for number in {signal.SIGTERM, STOP_SIGNAL, HANGUP}:
         if number != HANGUP or signal.getsignal(number) is not signal.SIG_IGN:  # respect `nohup`

@@ -49,7 +49,7 @@ def project(tmp_path, monkeypatch):
     (tmp_path / "project/code_.py").write_text(CODE)
     monkeypatch.chdir(tmp_path / "project")
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr(masking, "_known", set())
+    monkeypatch.setattr(masking, "_known", {})
     return tmp_path / "project"
 
 
@@ -161,7 +161,7 @@ def test_which_settings_are_secret(name, value, expected):
 
 
 def test_a_secret_is_masked_wherever_a_file_is_cut(project, monkeypatch):
-    masking.register(PASSWORD)
+    masking.register(PASSWORD, "a test")
     log, text = project / "n1.log", f"a {PASSWORD} b {json.dumps(PASSWORD)} c"
     for size in range(1, len(text)):
         log.write_text(text)

@@ -214,7 +214,7 @@ def test_a_verdict_of_a_users_checker_gets_a_proof_too(cli, tmp_path):
 
 def test_a_users_checker_shows_neither_a_secret_nor_its_folder(cli, tmp_path, monkeypatch):
     monkeypatch.setenv("TOKEN", PASSWORD)
-    monkeypatch.setattr(masking, "_known", {PASSWORD})
+    monkeypatch.setattr(masking, "_known", {PASSWORD: "a test"})
     done, _ = run_checker(cli, tmp_path, "Unproved")
     assert "the Unproved check detects the failure" in done.stdout
     assert not leaks(tmp_path, done)

@@ -90,7 +90,7 @@ def test_the_debugger_gets_the_node_as_it_was_just_before_its_kill(
     adapter.write_text(adapter.read_text() + "\n    password = ''\n")
     if has_secret:
         monkeypatch.setenv("PW", "made-up-secret")
-    monkeypatch.setattr(masking, "_known", set())
+    monkeypatch.setattr(masking, "_known", {})
     run("kill", "in-place", *("--system-option", "password=env:PW") * has_secret, site="write(state)")
     for words, message in (
         (("--debug", "n1"), "add --until"),

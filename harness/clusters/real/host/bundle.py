@@ -25,6 +25,7 @@ from pathlib import Path
 import splitbrain
 from splitbrain import _open_files
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import shim
 
@@ -167,7 +168,14 @@ def _pip_command() -> list[str]:
 def _pip(*arguments: str) -> None:
     argv = [*_pip_command(), "--quiet", "--disable-pip-version-check", *arguments]
     try:
-        result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=FETCH_TIMEOUT_S)  # noqa: S603
+        result = subprocess.run(  # noqa: S603
+            argv,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=FETCH_TIMEOUT_S,
+            env=shell.whole_environment(),
+        )
     except subprocess.TimeoutExpired:
         raise SetupError(
             f"pip {arguments[0]} took more than {FETCH_TIMEOUT_S} s; check the package index"

@@ -1,6 +1,8 @@
 """Keep passwords and tokens out of stored runs, reports and output. docs/secrets.md describes this for users.
 
     detection    which settings are secret, and which parts of their values
+    search       the secrets in variables, command lines and configuration files
+    shell        hides the secret variables that a test does not name
     common_words words that are public, even if they are also a password
     references   `env:NAME` in place of a value, and the private copies of literal secrets
     settings     applies references to a whole configuration

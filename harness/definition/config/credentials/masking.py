@@ -33,27 +33,29 @@ _SHORT_ESCAPES = {'"': '"', "/": "/", "'": "'", "\b": "b", "\f": "f", "\n": "n",
 # What precedes a credential, as in `PASSWORD=`, `--requirepass ` or `"token": "`.
 _CREDENTIAL_NAME = rb"""(?i:pass(?:word|wd|phrase)?|pwd?|secret|token|_key|_auth)(?: is)?[\\"',=: ]{1,12}"""
 
-_known: set[str] = set()
+_known: dict[str, str] = {}  # the source of each secret, such as "the variable DB_PASSWORD"
 _public: set[str] = set()  # in lower case
 
 
-def register(value: Any) -> None:
-    """Mask this value, and the credentials inside it, from now on."""
+def register(value: Any, source: str) -> None:
+    """Mask this value, and the credentials inside it, from now on. `source` says where it was found."""
     text = str(value)
-    _known.update(secret for secret in (text, *embedded_secrets(text)) if len(secret) >= SECRET_CHARS_MIN)
+    for secret in (text, *embedded_secrets(text)):
+        if len(secret) >= SECRET_CHARS_MIN:
+            _known.setdefault(secret, source)
 
 
 def register_secrets(settings: Mapping[str, Any]) -> None:
     """Register those of the settings that are secret."""
     for name, value in settings.items():
         if is_secret(name, value):
-            register(value)
+            register(value, f"the option {name}")
 
 
 def register_arguments(words: Sequence[str]) -> None:
     """Register the secrets in a command line that could not be parsed."""
     for secret in embedded_secrets(" ".join(words)):
-        register(secret)
+        register(secret, "an argument")
     register_secrets(dict(word.split("=", 1) for word in words if "=" in word))
 
 
@@ -65,6 +67,11 @@ def declare_public(names: Iterable[str]) -> None:
 def known() -> frozenset[str]:
     """Return the registered secrets."""
     return frozenset(_known)
+
+
+def sources() -> list[str]:
+    """Return where the registered secrets were found."""
+    return sorted(set(_known.values()))
 
 
 def mask(text: str) -> str:

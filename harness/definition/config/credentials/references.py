@@ -15,7 +15,7 @@ import re
 from typing import Any
 
 from splitbrain.checkers.plugins import user_state
-from splitbrain.harness.definition.config.credentials import masking
+from splitbrain.harness.definition.config.credentials import masking, shell
 from splitbrain.harness.definition.config.credentials.detection import is_secret, is_secret_name
 from splitbrain.harness.definition.config.durations import in_unit_of
 from splitbrain.harness.errors import ConfigError
@@ -27,6 +27,12 @@ _RECORDS = "secrets"  # the folder of the user's state that holds the private co
 def is_reference(value: Any) -> bool:
     """Whether the value of a setting is a reference."""
     return isinstance(value, str) and _REFERENCE.fullmatch(value) is not None
+
+
+def variable_of(value: Any) -> str | None:
+    """Return the variable that the value of a setting refers to, if it is a reference."""
+    match = _REFERENCE.fullmatch(value) if isinstance(value, str) else None
+    return None if match is None else match[1]
 
 
 def conceal(name: str, value: Any) -> Any:
@@ -48,7 +54,7 @@ def look_up(name: str, value: Any) -> Any:
     if not isinstance(value, str) or (match := _REFERENCE.fullmatch(value)) is None:
         return value
     variable, copy_id = match.groups()
-    text = os.environ.get(variable)
+    text = shell.whole_environment().get(variable)
     if not text and copy_id and (content := user_state.read(_RECORDS, copy_id)):
         text = os.fsdecode(content)
     if not text:  # CI services give a missing secret as an empty variable
@@ -80,5 +86,5 @@ def resolve(name: str, value: Any, default: Any = "") -> Any:
             value = json.loads(value)
         value = in_unit_of(name, value)
     if isinstance(value, str) or is_secret_name(name):
-        masking.register(value)
+        masking.register(value, f"the option {name}")
     return value

@@ -7,15 +7,24 @@ line of a node, which the setting `system` may hold.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.config.credentials.detection import is_secret
-from splitbrain.harness.definition.config.credentials.references import conceal, is_reference, look_up
+from splitbrain.harness.definition.config.credentials.references import (
+    conceal,
+    is_reference,
+    look_up,
+    variable_of,
+)
 from splitbrain.harness.definition.config.model import Config, subject_values, with_subject_values
 from splitbrain.harness.definition.config.own_code import map_command
+from splitbrain.harness.process.command_cache import once_per_command
 
 _TABLES = ("system_options", "workload_options")  # the fields of `Config` that are dicts of options
 
@@ -33,6 +42,34 @@ def concealed_system(system: str) -> str:
 def require_variables(config: Config) -> None:
     """Raise `ConfigError` for a reference that has no value on this machine."""
     _map_settings(config, look_up)
+
+
+def give_named_variables(config: Config) -> None:
+    """Let the environment have those of the shell's secrets that this test names, and no others."""
+    if not shell.secrets():
+        return
+    if config.scenario is not None:  # the user's own program, which has the user's environment
+        shell.give_all()
+        return
+    names = {*config.pass_env}
+    for file in config.compose_files:
+        names |= _words_in(file)
+
+    def note_variable(_name: str, value: Any) -> Any:
+        if variable := variable_of(value):
+            names.add(variable)
+        return value
+
+    _map_settings(config, note_variable)
+    shell.give(names)
+
+
+@once_per_command
+def _words_in(file: Path) -> frozenset[str]:
+    try:
+        return frozenset(re.findall(r"\w+", file.read_text(encoding="utf-8", errors="replace")))
+    except OSError:  # the cluster reports that
+        return frozenset()
 
 
 def with_secrets_of(config: Config, source: Config) -> Config:

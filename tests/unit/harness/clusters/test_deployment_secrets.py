@@ -77,14 +77,14 @@ def test_a_password_that_is_a_public_word_is_masked_only_as_a_password(tmp_path,
 
 
 def test_the_start_of_a_secret_is_masked_in_a_truncated_error():
-    masking.register("plumtree")
+    masking.register("plumtree", "a test")
     assert masking.mask_truncated("plumtree or plumt") == "*** or ***"
 
 
 def test_a_secret_that_is_found_during_a_run_is_masked_in_its_logs(tmp_path):
     (tmp_path / "nodes").mkdir()
     with masked_afterwards(tmp_path):
-        masking.register("plumtree")
+        masking.register("plumtree", "a test")
         (tmp_path / "nodes/api.log").write_text("plumtree")
     assert (tmp_path / "nodes/api.log").read_text() == "********"
 
