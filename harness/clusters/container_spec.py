@@ -18,23 +18,10 @@ from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.harness.clusters.compose_keys import VIRTUAL_KEYS
+
 SECRETS = "/run/secrets/"
-#: The keys of a service that a virtual cluster implements.
-_APPLIED = {
-    "build", "command", "configs", "container_name", "depends_on", "deploy", "entrypoint", "env_file", "environment",
-    "expose", "extra_hosts", "group_add", "healthcheck", "hostname", "image", "init", "links", "networks", "ports",
-    "profiles", "read_only", "restart", "scale", "secrets", "stop_grace_period", "stop_signal", "tmpfs", "user",
-    "volumes", "working_dir", "domainname",
-}  # fmt: skip
-#: Keys that are safely ignored. They concern the Docker engine, the outside world, or resource limits.
-_WITHOUT_EFFECT = {
-    "annotations", "attach", "cpu_count", "cpu_shares", "cpus", "cpuset", "develop", "dns", "dns_opt", "dns_search",
-    "labels", "logging", "mem_limit", "mem_reservation", "memswap_limit", "oom_score_adj", "platform", "pull_policy",
-    "shm_size", "stdin_open", "tty", "ulimits", "blkio_config", "cgroup_parent", "cpu_percent", "cpu_period",
-    "cpu_quota", "label_file", "mem_swappiness", "oom_kill_disable", "pids_limit", "storage_opt",
-}  # fmt: skip
-_KNOWN = _APPLIED | _WITHOUT_EFFECT
-#: The values of other keys that describe every virtual container.
+#: For keys other than the `VIRTUAL_KEYS`, the values that describe every virtual container.
 _IMPLIED_VALUES = {
     "cgroup": ("private",), "ipc": ("private", "shareable"), "isolation": ("default",), "runtime": ("runc",),
     "userns_mode": ("host",),
@@ -107,7 +94,7 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
 
     own_names = [name for name in (container_name, hostname) if name]
     names_by_network = {}
-    for network, given_options in _as_mapping(entry.get("networks") or ["default"]).items():
+    for network, given_options in as_mapping(entry.get("networks") or ["default"]).items():
         options = given_options or {}
         for key in options:
             if key.endswith("_address"):  # a static address, such as `ipv4_address`
@@ -125,7 +112,7 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
         mounts.append(Mount("tmpfs", "", target))
 
     environment = {}
-    for name, value in sorted(_as_mapping(entry.get("environment")).items()):
+    for name, value in sorted(as_mapping(entry.get("environment")).items()):
         if value is not None:
             environment[name] = str(value)
 
@@ -167,7 +154,7 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
 def _unsupported_options(entry: Mapping[str, Any]) -> Iterator[str]:
     may_be_root = str(entry.get("user") or "").partition(":")[0] in ("", "0", "root")
     for key, value in entry.items():
-        if not value or key in _KNOWN or key.startswith("x-"):
+        if not value or key in VIRTUAL_KEYS or key.startswith("x-"):
             continue
         if key in ("security_opt", "cap_add", "cap_drop"):
             yield from (
@@ -196,7 +183,7 @@ def unescaped(value: Any) -> Any:
     return value.replace("$$", "$") if isinstance(value, str) else value
 
 
-def _as_mapping(value: Any) -> dict[str, Any]:
+def as_mapping(value: Any) -> dict[str, Any]:
     """Accept a list of `NAME` or `NAME=VALUE` in place of a mapping."""
     if isinstance(value, Mapping):
         return dict(value)

@@ -1,8 +1,9 @@
 """Finds the secrets of a Compose deployment or a running container, and registers them for masking.
 
-Variables, build arguments, labels, commands, health checks and configs are searched (`credentials.search`). Each line
-of a Compose secret counts, except for certificates. The names of services, images, users and databases are declared
-public, because a development stack often reuses one of them as its password.
+Configs are searched (`credentials.search`), and so are the variables, build arguments, labels, commands and health
+checks of all `compose_containers`. Each line of a Compose secret counts, except for certificates. The names of
+services, images, users and databases are declared public, because a development stack often reuses one of them as its
+password.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.clusters.container_spec import unescaped
+from splitbrain.harness.clusters.compose_containers import containers_in
+from splitbrain.harness.clusters.container_spec import as_mapping, unescaped
 from splitbrain.harness.definition.config.credentials import masking, search, shell
 from splitbrain.harness.definition.config.credentials.detection import is_secret_name
 
@@ -33,36 +35,35 @@ _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*|-----[A-Z ]+-----")
 
 def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
     """Register the secrets in the output of `compose config`; `directory` is the project's."""
-    services = document.get("services") or {}
-    for name, service in services.items():
-        _register_service(name, unescaped(service or {}), directory)
+    document = unescaped(document)
+    project_variables = _project_variables(directory)
+    for name, settings in containers_in(document):
+        _register_container(name, settings, directory, project_variables)
     for name, secret in (document.get("secrets") or {}).items():
-        if not secret:
-            continue
-        if "file" in secret:
-            content = _read(directory / secret["file"])
-        else:
-            content = secret.get("content") or _project_variables(directory).get(
-                secret.get("environment"), ""
-            )
+        content = _content(secret or {}, directory, project_variables)
         for line in _CERTIFICATE.sub("", content).splitlines():
             for piece in textwrap.wrap(
                 line.strip(), PIECE_CHARS_MAX, expand_tabs=False, replace_whitespace=False
             ):
                 masking.register(piece, f"the Compose secret {name}")
+    texts = list(_strings(document))
     for name, config in (document.get("configs") or {}).items():
-        if not config:
-            continue
-        content = (
-            _read(directory / config["file"]) if "file" in config else unescaped(config.get("content", ""))
-        )
+        content = _content(config or {}, directory, project_variables)
         _register(search.in_lines(content), f"the Compose config {name}")
-    # An interpolated variable may end up where nothing marks it as a secret.
-    texts = "\n".join(_strings(unescaped(document)))
-    for name, value in _project_variables(directory).items():
+        texts.append(content)
+    # A variable may end up where nothing marks it as a secret.
+    text = "\n".join(texts)
+    for name, value in project_variables.items():
         _register(
-            (secret for secret in search.in_variable(name, value) if secret in texts), f"the variable {name}"
+            (secret for secret in search.in_variable(name, value) if secret in text), f"the variable {name}"
         )
+
+
+def _content(entry: Mapping[str, Any], directory: Path, project_variables: Mapping[str, str]) -> str:
+    """Return the text of a Compose secret or config."""
+    if "file" in entry:
+        return _read(directory / entry["file"])
+    return entry.get("content") or project_variables.get(entry.get("environment", ""), "")
 
 
 def register_unresolved_secrets(file: Path) -> None:
@@ -74,7 +75,7 @@ def register_unresolved_secrets(file: Path) -> None:
 
 def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
     """Register the secrets of a running container; `config` is the section "Config" of `docker inspect`."""
-    service = {
+    settings = {
         "image": config.get("Image"),
         "environment": config.get("Env"),
         "entrypoint": config.get("Entrypoint"),
@@ -82,38 +83,38 @@ def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
         "healthcheck": {"test": (config.get("Healthcheck") or {}).get("Test")},
         "labels": config.get("Labels"),
     }
-    _register_service(name, service, Path())
+    _register_container(name, settings, Path(), {})
 
 
-def _register_service(name: str, service: Mapping[str, Any], directory: Path) -> None:
+def _register_container(
+    name: str, settings: Mapping[str, Any], directory: Path, project_variables: Mapping[str, str]
+) -> None:
     variables: dict[str, str] = {}
-    files = service.get("env_file") or ()  # most versions of Compose have merged these into `environment`
+    files = settings.get("env_file") or ()  # most versions of Compose have merged these into `environment`
     for file in [files] if isinstance(files, str) else files:
         variables |= _read_variables(directory / (file if isinstance(file, str) else file["path"]))
-    variables |= _variables(service.get("environment"))
+    variables |= _variables(settings.get("environment"), project_variables)
     identities = (
         value
         for variable, value in variables.items()
         if _IDENTITY_NAME.search(variable) and not is_secret_name(variable) and re.fullmatch(r"[\w-]+", value)
     )
-    names = [service.get(key) for key in ("image", "hostname", "container_name", "user")]
+    names = [settings.get(key) for key in ("image", "hostname", "container_name", "user")]
     masking.declare_public([name, *identities, *_strings(names)])
-    build = service.get("build") or {}
+    build = settings.get("build") or {}
     build = {"context": build} if isinstance(build, str) else build
     for table in (
         variables,
         build.get("args"),
-        service.get("labels"),
-        (service.get("logging") or {}).get("options"),
+        settings.get("labels"),
+        (settings.get("logging") or {}).get("options"),
     ):
-        for variable, value in _variables(table).items():
+        for variable, value in _variables(table, project_variables).items():
             _register(search.in_variable(variable, value), f"the variable {variable}")
     _register(search.in_lines(build.get("context", "")), f"the build context of {name}")
-    hooks = (*(service.get("post_start") or ()), *(service.get("pre_stop") or ()))
     for command in (
-        [service.get("entrypoint"), service.get("command")],
-        (service.get("healthcheck") or {}).get("test"),
-        *(hook.get("command") for hook in hooks),
+        [settings.get("entrypoint"), settings.get("command")],
+        (settings.get("healthcheck") or {}).get("test"),
     ):
         _register(search.in_command(list(_strings(command))), f"a command of {name}")
 
@@ -123,11 +124,17 @@ def _register(secrets: Iterable[str], source: str) -> None:
         masking.register(secret, source)
 
 
-def _variables(table: Mapping[str, Any] | Sequence[str] | None) -> dict[str, str]:
-    """Read a mapping, or a list of NAME=VALUE."""
-    if isinstance(table, Mapping):
-        return {str(name): str(value) for name, value in table.items() if value is not None}
-    return dict(entry.split("=", 1) for entry in table or () if "=" in entry)
+def _variables(
+    table: Mapping[str, Any] | Sequence[str] | None, project_variables: Mapping[str, str]
+) -> dict[str, str]:
+    """Read a mapping, or a list of NAME=VALUE. A bare NAME, which Compose keeps in a hook, has the project's value."""
+    variables = {}
+    for name, value in as_mapping(table).items():
+        if value is not None:
+            variables[name] = str(value)
+        elif name in project_variables:
+            variables[name] = project_variables[name]
+    return variables
 
 
 def _project_variables(directory: Path) -> dict[str, str]:

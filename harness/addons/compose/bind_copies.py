@@ -14,10 +14,9 @@ from pathlib import Path, PurePosixPath
 import docker.types
 from docker.errors import APIError
 
-from splitbrain.harness.addons.compose import isolation
-from splitbrain.harness.addons.compose.project import LABEL, deployment_of
+from splitbrain.harness.addons.compose import isolation, project
 from splitbrain.harness.clusters.bind_mounts import CopiedPaths
-from splitbrain.harness.clusters.container_spec import Mount
+from splitbrain.harness.clusters.container_spec import Mount, container_of
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import Engine, connect_engine, output_of, session
 from splitbrain.harness.clusters.docker.run_containers import temporary
@@ -32,9 +31,9 @@ _NS_PER_S = 10**9
 
 
 def mounts_of(*files: Path) -> list[Mount]:
-    return [
-        mount for service in deployment_of(*files).services.values() for mount in service.container.mounts
-    ]
+    """Return the mounts of all containers, including those of secrets and configs."""
+    document, containers = project.document_of(*files), project.active_containers(*files).values()
+    return [mount for settings in containers for mount in container_of(settings, document).mounts]
 
 
 @once_per_command
@@ -78,7 +77,7 @@ def copied_sources(own: isolation.Document, *files: Path) -> list[str]:
     """Return the mounted paths that a run replaces by copies. A socket or a device has no content, and is shared.
 
     Raises:
-        ConfigError: a service may write to a directory that cannot be copied.
+        ConfigError: a container may write to a directory that cannot be copied.
     """
     sources = [*unseen_sources(*files)]
     for source in isolation.writable_sources(own):
@@ -96,9 +95,9 @@ def copied_sources(own: isolation.Document, *files: Path) -> list[str]:
 class BindCopies:
     """The copies for one project. In the volume, each has the path of its original."""
 
-    def __init__(self, client: Engine, project: str, sources: Sequence[str], store: Path) -> None:
+    def __init__(self, client: Engine, project_name: str, sources: Sequence[str], store: Path) -> None:
         self._paths = CopiedPaths([Mount("bind", path, path, is_read_only=False) for path in sources], store)
-        volume = client.volumes.create(f"{project}-copies", labels={LABEL: project})
+        volume = client.volumes.create(f"{project_name}-copies", labels={project.LABEL: project_name})
         self._root = PurePosixPath(volume.attrs["Mountpoint"])
         with (
             tempfile.TemporaryFile() as file,

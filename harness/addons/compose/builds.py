@@ -1,9 +1,9 @@
-"""Builds the images of the services that have `build`, once for each command.
+"""Builds the images of the services and jobs that have `build`, once for each command.
 
 Compose does the building, so the engine's build cache applies. But the images get names of ours, which end with their
 IDs: `splitbrain-build-SERVICE:ID`. So the user's tags never move, and no project can get the code of another.
 
-Other services and Dockerfiles that name a built image get the new build: in `FROM`, `COPY --from`, `RUN --mount` and
+Other containers and Dockerfiles that name a built image get the new build: in `FROM`, `COPY --from`, `RUN --mount` and
 `additional_contexts`. The exceptions are a name with a digest, and a Dockerfile in a remote context. For each service,
 the engine keeps the six most recently used images, and all of the last day.
 """
@@ -38,7 +38,7 @@ _IMAGE_CONTEXT, _SERVICE_CONTEXT = "docker-image://", "service:"
 
 @once_per_command
 def built_images(*files: Path) -> Mapping[str, str]:
-    """Build, and return the image of each service that has `build` or uses the image of such a service.
+    """Build, and return the image of each container that has `build`, or uses the image of one that has.
 
     Raises:
         ConfigError: a build failed.
@@ -53,12 +53,12 @@ def built_images(*files: Path) -> Mapping[str, str]:
 
 
 def builders(*files: Path) -> dict[str, str]:
-    """For each service whose image the files build, return the service with that `build`: usually itself."""
+    """For each container whose image the files build, return the one with that `build`: usually itself."""
     service_by_image = _service_by_image(files)
     borrowers = {
         name: builder
-        for name, service in project.deployment_of(*files).services.items()
-        if (builder := service_by_image.get(tags.full_name(service.container.image)))
+        for name, entry in project.active_containers(*files).items()
+        if (builder := service_by_image.get(tags.full_name(entry.get("image") or "")))
     }
     return borrowers | {name: name for name in _entries_with_build(files)}
 
@@ -74,8 +74,7 @@ def _source(build: Mapping[str, Any]) -> tuple[Path, Path]:
 
 
 def _entries_with_build(files: tuple[Path, ...]) -> dict[str, Any]:
-    entries, services = project.document_of(*files)["services"], project.deployment_of(*files).services
-    return {name: entries[name] for name, service in services.items() if service.container.is_built}
+    return {name: entry for name, entry in project.active_containers(*files).items() if entry.get("build")}
 
 
 def _service_by_image(files: tuple[Path, ...]) -> dict[str, str]:
@@ -88,7 +87,7 @@ def _service_by_image(files: tuple[Path, ...]) -> dict[str, str]:
 
 def _user_names(files: tuple[Path, ...], service: str) -> list[str]:
     """Return the names that the user's own `compose build` may give to the image of a service."""
-    if image := project.document_of(*files)["services"][service].get("image"):
+    if image := project.active_containers(*files)[service].get("image"):
         return [image]
     return [f"{project.user_project(*files)}{separator}{service}" for separator in "-_"]  # Compose 2 and 1
 

@@ -1,6 +1,7 @@
 """Rewrites a resolved Compose file, so that a run shares nothing by accident with the user's own project.
 
 A project name alone is not enough, because a file can give fixed names to its volumes, networks, containers and images.
+The rules apply to all `compose_containers` alike, and `compose_keys` rejects what they cannot cover.
 
     volumes                       new
     external, only read           shared
@@ -17,6 +18,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.clusters.compose_containers import HOOKS, containers_in
+from splitbrain.harness.clusters.compose_keys import check_keys
 from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.container_spec import long_form, unescaped
 from splitbrain.harness.clusters.deployment import Deployment
@@ -28,17 +31,23 @@ _NAMESPACE_KEYS = ("network_mode", "pid", "ipc")
 
 
 def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Document:
-    """Return the document for a run's own project; raise `ConfigError` if that would write to another's volumes."""
+    """Return the document for a run's own project. `built_images` has the new images, by the names of containers.
+
+    Raises:
+        ConfigError: the file cannot be isolated.
+    """
+    check_keys(document)
     own = copy.deepcopy(dict(document))
-    for name, image in built_images.items():
-        service = own["services"][name]
-        service["image"] = image
-        for key in ("build", "pull_policy", "develop"):
-            service.pop(key, None)
-    for service in own["services"].values():
-        _mend_output_of_compose_2(service, own["services"])
-        _mend_output_of_compose_1(service)
-    _rename_containers(own["services"])
+    entries = list(containers_in(own))
+    names = {entry.name for entry in entries}
+    for name, container in entries:
+        if name in built_images:
+            container["image"] = built_images[name]
+            for key in ("build", "pull_policy", "develop"):
+                container.pop(key, None)
+        _mend_output_of_compose_2(container, names)
+        _mend_output_of_compose_1(container)
+    _rename_containers(own)
     _unfold_bound_volumes(own)
     _rename_volumes(own)
     _detach(own)
@@ -52,11 +61,11 @@ def replace_sources(own: Document, source_of: Callable[[str], str]) -> None:
     def replaced(source: str) -> str:
         return source_of(unescaped(source)).replace("$", "$$")
 
-    for service in own["services"].values():
-        for index, mount in enumerate(_mounts(service)):
+    for container in _containers(own):
+        for index, mount in enumerate(_mounts(container)):
             if mount["type"] == "bind" and (source := replaced(mount["source"])) != mount["source"]:
                 # In the short form, Docker creates a missing source.
-                service["volumes"][index] = (
+                container["volumes"][index] = (
                     f"{source}:{mount['target']}:{'ro' if mount.get('read_only') else 'rw'}"
                 )
     for entry in (*_section(own, "secrets").values(), *_section(own, "configs").values()):
@@ -65,39 +74,37 @@ def replace_sources(own: Document, source_of: Callable[[str], str]) -> None:
 
 
 def writable_sources(own: Document) -> list[str]:
-    """Return the paths on this machine that the services mount, and may write to."""
-    mounts = (mount for service in own["services"].values() for mount in _mounts(service))
+    """Return the paths on this machine that the containers mount, and may write to."""
     return [
         unescaped(mount["source"])
-        for mount in mounts
+        for mount in _all_mounts(own)
         if mount["type"] == "bind" and not mount.get("read_only")
     ]
 
 
 def uses_the_machine(document: Mapping[str, Any]) -> bool:
     """Whether two copies of a deployment could meet: in a fixed subnet, a namespace of the machine, or a socket."""
-    services = document["services"].values()
+    containers = _containers(document)
     return (
         any(network.get("ipam") for network in _section(document, "networks").values())
         or any(
-            str(service.get(key)).startswith(("host", "container:"))
-            for service in services
+            str(container.get(key)).startswith(("host", "container:"))
+            for container in containers
             for key in _NAMESPACE_KEYS
         )
-        or any(service.get("privileged") or service.get("devices") for service in services)
-        or any(
-            Path(mount.get("source", "")).is_socket() for service in services for mount in _mounts(service)
-        )
+        or any(container.get("privileged") or container.get("devices") for container in containers)
+        or any(Path(mount.get("source", "")).is_socket() for mount in _all_mounts(document))
     )
 
 
 def _detach(own: Document) -> None:
-    """Remove the connections to this machine's ports and networks, and to the user's containers."""
-    for service in own["services"].values():
-        for key in ("ports", "external_links"):
-            service.pop(key, None)
-        if service.get("pull_policy") != "never":
-            service.pop("pull_policy", None)  # pulling again would move the user's tag
+    """Remove the connections to this machine's ports, networks and models, and to the user's containers."""
+    for container in _containers(own):
+        for key in ("ports", "external_links", "pull_refresh_after"):
+            container.pop(key, None)
+        if container.get("pull_policy") != "never":
+            container.pop("pull_policy", None)  # pulling again would move the user's tag
+    own.pop("models", None)
     networks = own["networks"] = _section(own, "networks")
     for network in networks.values():
         for key in ("name", "external", "driver", "driver_opts"):
@@ -107,10 +114,10 @@ def _detach(own: Document) -> None:
 def _unfold_bound_volumes(own: Document) -> None:
     """Turn the mounts of a volume that is a directory of this machine into bind mounts."""
     volumes = own["volumes"] = _section(own, "volumes")
-    for service in own["services"].values():
-        for index, mount in enumerate(_mounts(service)):
+    for container in _containers(own):
+        for index, mount in enumerate(_mounts(container)):
             if path := _bound_path(volumes.get(mount.get("source", ""), {})):
-                service["volumes"][index] = (
+                container["volumes"][index] = (
                     f"{path}:{mount['target']}:{'ro' if mount.get('read_only') else 'rw'}"
                 )
     for volume in filter(_bound_path, volumes.values()):
@@ -118,12 +125,16 @@ def _unfold_bound_volumes(own: Document) -> None:
 
 
 def notices(
-    document: Mapping[str, Any], services: Collection[str], copied: Iterable[str] = ()
+    document: Mapping[str, Any], inactive: Collection[str] = (), copied: Iterable[str] = ()
 ) -> Iterator[str]:
-    """Yield what the services of an `own_copy` will not find. `copied` are the writable paths that are copied."""
+    """Yield what the containers of an `own_copy` will not find.
+
+    `inactive` are the services that do not start, and `copied` the writable paths that are copied.
+    """
     volumes = _section(document, "volumes")
-    for name in services:
-        for mount in _mounts(document["services"][name]):
+    entries = list(containers_in(document, inactive))
+    for name, container in entries:
+        for mount in _mounts(container):
             source = mount.get("source", "")
             if not mount.get("read_only") and _is_existing_storage(volumes.get(source, {})):
                 yield f"{name} gets an empty volume in place of {source}; to use its data, mount it only with :ro"
@@ -131,7 +142,7 @@ def notices(
     for name, network in _section(document, "networks").items():
         if network.get("external"):
             changes.append(f"a new network in place of {network.get('name', name)}")
-    if any(document["services"][name].get("ports") for name in services):
+    if any(entry.settings.get("ports") for entry in entries):
         changes.append("no published ports")
     if changes:
         yield (
@@ -144,8 +155,16 @@ def _section(document: Mapping[str, Any], name: str) -> dict[str, Any]:
     return {key: entry or {} for key, entry in (document.get(name) or {}).items()}
 
 
-def _mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
-    return [long_form(mount) if isinstance(mount, str) else mount for mount in service.get("volumes") or ()]
+def _containers(document: Mapping[str, Any]) -> list[dict[str, Any]]:
+    return [entry.settings for entry in containers_in(document)]
+
+
+def _mounts(container: Mapping[str, Any]) -> list[dict[str, Any]]:
+    return [long_form(mount) if isinstance(mount, str) else mount for mount in container.get("volumes") or ()]
+
+
+def _all_mounts(document: Mapping[str, Any]) -> list[dict[str, Any]]:
+    return [mount for container in _containers(document) for mount in _mounts(container)]
 
 
 def add_aliases(own: Document, deployment: Deployment, names: ContainerNames) -> None:
@@ -159,69 +178,63 @@ def add_aliases(own: Document, deployment: Deployment, names: ContainerNames) ->
             }
 
 
-def _mend_output_of_compose_2(service: dict[str, Any], services: Collection[str]) -> None:
+def _mend_output_of_compose_2(container: dict[str, Any], names: Collection[str]) -> None:
     """Rewrite what Compose 2 and later print but cannot read."""
     # An optional dependency is printed even if its service is left out.
-    needs = service.get("depends_on")
+    needs = container.get("depends_on")
     if isinstance(needs, dict):
-        service["depends_on"] = {name: options for name, options in needs.items() if name in services}
+        container["depends_on"] = {name: options for name, options in needs.items() if name in names}
 
     # A device is printed as {"Path": ..., "Rate": ...}, and read in lower case.
-    limits = service.get("blkio_config") or {}
+    limits = container.get("blkio_config") or {}
     for devices in limits.values():
         if isinstance(devices, list):
             for index, device in enumerate(devices):
                 devices[index] = {key.lower(): value for key, value in device.items()}
 
 
-def _mend_output_of_compose_1(service: dict[str, Any]) -> None:
+def _mend_output_of_compose_1(container: dict[str, Any]) -> None:
     """Rewrite what Compose 1 prints but cannot read: a port range in the long form, and duplicates from a merge."""
-    for index, port in enumerate(service.get("ports", ())):
+    for index, port in enumerate(container.get("ports", ())):
         if isinstance(port, dict) and "-" in str(port.get("published")) and "host_ip" not in port:
-            service["ports"][index] = f"{port['published']}:{port['target']}/{port.get('protocol', 'tcp')}"
-    for key, items in service.items():
-        if isinstance(items, list) and key not in ("command", "entrypoint"):
-            service[key] = [item for index, item in enumerate(items) if item not in items[:index]]
+            container["ports"][index] = f"{port['published']}:{port['target']}/{port.get('protocol', 'tcp')}"
+    for key, items in container.items():
+        if isinstance(items, list) and key not in ("command", "entrypoint", *HOOKS):
+            container[key] = [item for index, item in enumerate(items) if item not in items[:index]]
 
 
-def _rename_containers(services: Mapping[str, Any]) -> None:
+def _rename_containers(own: Document) -> None:
     """Let Compose name the containers, and make references by a container's name refer to its service."""
     service_by_container = {
         service.pop("container_name"): name
-        for name, service in services.items()
+        for name, service in own["services"].items()
         if "container_name" in service
     }
-    for name, service in services.items():
+    for name, settings in containers_in(own):
         for key in _NAMESPACE_KEYS:
-            kind, _, container = (service.get(key) or "").partition(":")
+            kind, _, container = (settings.get(key) or "").partition(":")
             if kind == "container" and container in service_by_container:
-                service[key] = f"service:{service_by_container[container]}"
-        for link in list(service.get("external_links", ())):
+                settings[key] = f"service:{service_by_container[container]}"
+        for link in list(settings.get("external_links", ())):
             if target := service_by_container.get(link.partition(":")[0]):
-                service["external_links"].remove(link)
-                service.setdefault("links", []).append(f"{target}:{link.rpartition(':')[2]}")
-        for index, reference in enumerate(service.get("volumes_from", ())):
+                settings["external_links"].remove(link)
+                settings.setdefault("links", []).append(f"{target}:{link.rpartition(':')[2]}")
+        for index, reference in enumerate(settings.get("volumes_from", ())):
             if not reference.startswith("container:"):
                 continue
             _, container, *mode = reference.split(":")
             if container in service_by_container:
-                service["volumes_from"][index] = ":".join([service_by_container[container], *mode])
+                settings["volumes_from"][index] = ":".join([service_by_container[container], *mode])
             elif mode != ["ro"]:
                 raise ConfigError(
-                    f"the service {name} could write to the volumes of your container {container}; add :ro to its "
+                    f"{name} could write to the volumes of your container {container}; add :ro to its "
                     "volumes_from, or give it volumes of its own"
                 )
 
 
 def _rename_volumes(document: Document) -> None:
     """Let Compose name the volumes, and replace those that would write to existing storage by empty ones."""
-    services = document["services"].values()
-    written = {
-        mount.get("source")
-        for service in services
-        for mount in _mounts(service)
-        if not mount.get("read_only")
-    }
+    written = {mount.get("source") for mount in _all_mounts(document) if not mount.get("read_only")}
     volumes = document["volumes"] = _section(document, "volumes")
     for name, volume in volumes.items():
         if name in written and _is_existing_storage(volume):
@@ -229,10 +242,10 @@ def _rename_volumes(document: Document) -> None:
         elif not volume.get("external"):
             volume.pop("name", None)
     # Docker fills an empty volume from the image, even for a read-only mount.
-    for service in services:
-        for index, mount in enumerate(_mounts(service)):
+    for container in _containers(document):
+        for index, mount in enumerate(_mounts(container)):
             if _is_existing_storage(volumes.get(mount.get("source", ""), {})):
-                service["volumes"][index] = mount | {"volume": mount.get("volume", {}) | {"nocopy": True}}
+                container["volumes"][index] = mount | {"volume": mount.get("volume", {}) | {"nocopy": True}}
 
 
 def _bound_path(volume: Mapping[str, Any]) -> str:

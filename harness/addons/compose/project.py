@@ -26,6 +26,8 @@ from docker.models.containers import Container
 from docker.models.networks import Network
 from docker.models.volumes import Volume
 
+from splitbrain.harness.clusters.compose_containers import containers_in
+from splitbrain.harness.clusters.compose_keys import check_keys
 from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
 from splitbrain.harness.clusters.deployment_secrets import register_secrets, register_unresolved_secrets
@@ -85,6 +87,7 @@ def label_of(files: Sequence[Path]) -> str:
 def deployment_of(*files: Path) -> Deployment:
     """Let Compose resolve and merge the files, or raise `ConfigError`."""
     document = document_of(*files)
+    check_keys(document, label_of(files))
     register_secrets(document, files[0].parent)
     # Only Compose 2 and later name the project, and leave out the services of inactive profiles.
     profiles = None if "name" in document else os.environ.get("COMPOSE_PROFILES", "").split(",")
@@ -92,6 +95,17 @@ def deployment_of(*files: Path) -> Deployment:
     if not deployment.nodes:
         raise ConfigError(f"{label_of(files)} has no services; fix the file")
     return deployment
+
+
+def inactive_services(*files: Path) -> set[str]:
+    """Return the services of inactive profiles, which only Compose 1 prints."""
+    active = deployment_of(*files).services
+    return {name for name in document_of(*files)["services"] if name not in active}
+
+
+def active_containers(*files: Path) -> dict[str, dict[str, Any]]:
+    """Return the settings of each container that the files can start, by its name."""
+    return dict(containers_in(document_of(*files), inactive_services(*files)))
 
 
 def deployment_with_nodes(files: Sequence[Path], names: Sequence[str]) -> Deployment:

@@ -22,6 +22,7 @@ from splitbrain.harness.addons.compose.machines import IDS, ComposeMachines
 from splitbrain.harness.addons.compose.project import (
     deployment_of,
     document_of,
+    inactive_services,
     is_leftover,
     resources_of,
 )
@@ -135,7 +136,7 @@ def _prepare_project(plan: Plan) -> None:
                 "put it into the image, or share it with the engine and mount it with :ro"
             )
     written = [source for source in isolation.writable_sources(own) if source in copied]
-    for notice in isolation.notices(document_of(*files), deployment_of(*files).services, written):
+    for notice in isolation.notices(document_of(*files), inactive_services(*files), written):
         _log_once(notice)
 
 

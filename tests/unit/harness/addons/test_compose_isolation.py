@@ -45,7 +45,7 @@ BOUND = {"driver_opts": {"type": "none", "o": "bind", "device": "/srv/data"}}
 def test_existing_volumes_are_only_read_or_are_announced(volume, mode, expected, notice):
     document = {"services": {"db": {"volumes": [f"data:/data:{mode}"]}}, "volumes": {"data": volume}}
     assert isolation.own_copy(document, {})["volumes"] == {"data": expected}
-    assert "".join(isolation.notices(document, ["db"])).partition(";")[0] == notice
+    assert "".join(isolation.notices(document)).partition(";")[0] == notice
 
 
 def test_references_to_a_renamed_container_follow_it():
