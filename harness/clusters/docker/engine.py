@@ -65,11 +65,12 @@ def connect_engine() -> Engine:
     """Connect to the engine of DOCKER_HOST or of the current context; raise `SetupError` with a remedy on failure."""
     engine_address()  # raises for an unknown Docker context, for which the SDK would take the local engine
     try:
-        return inside.Client.from_env(
-            timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX, credstore_env=shell.whole_environment()
-        )
+        client = inside.Client.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
     except ENGINE_ERRORS as error:
         raise SetupError(f"cluster 'docker': {_why_unreachable(error)}") from None
+    client.api.credstore_env = shell.whole_environment()  # a registry's credential helper may need a secret
+    client.api.reload_config()
+    return client
 
 
 @contextlib.contextmanager
