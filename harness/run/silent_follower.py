@@ -71,8 +71,10 @@ _DECISIVE = (
 Fault = Literal["pause", "partition", "kill"]
 
 
-def measure(components: Components, record: RunRecord) -> FollowerWait:
+def measure(components: Components, record: RunRecord, *, is_confined: bool) -> FollowerWait:
     """Return the time in which the system gives up on a follower; 0 if it does not wait, or waits for good.
+
+    `is_confined` is that of the run's plan.
 
     Raises:
         SplitbrainError: the system allows no such fault, the cluster did not start, or the user has interrupted it.
@@ -83,7 +85,7 @@ def measure(components: Components, record: RunRecord) -> FollowerWait:
     if key not in known:
         load = replace(config, time_limit_s=1, rate_hz=OPERATIONS, scenario=None)
         calm = replace(load, faults=(), fault_length_s=None, liveness=False, bare_majorities=False)
-        known[key] = _measure(plans.draw(calm, 0), components, fault)
+        known[key] = _measure(replace(plans.draw(calm, 0), is_confined=is_confined), components, fault)
     return known[key]
 
 

@@ -41,6 +41,7 @@ SUBNET = "10.91.0"
 NODES_MAX = 200
 OPEN_TIMEOUT_S = 20.0
 TOOLS = ("unshare", "nsenter", "ip", "sh")
+HOLDER_MOUNTS = ("--mount", "--root")
 
 _LABEL = rb"%b=([^\0]*)" % OWNER_VARIABLE.encode()
 # The pattern that finds the label in each file of /proc/PID.
@@ -118,16 +119,15 @@ class Netns:
         """The process id of the holder, whose private mount namespace ends with this network."""
         return self._holder.pid
 
-    def command(self, node: str | None, argv: Sequence[str], *, sees_mounts: bool = False) -> list[str]:
+    def command(self, node: str | None, argv: Sequence[str], *, mounts: Sequence[str] = ()) -> list[str]:
         """Return a command line that runs `argv` in a node's namespace, or in the clients' if `node` is None.
 
-        With `sees_mounts` it also enters the holder's mount namespace.
+        `mounts` are the options of nsenter for a mount namespace: `HOLDER_MOUNTS`, or those of `nemesis.linux.mounts`.
         """
         target = str(self._holder.pid)
         inside = f"/proc/{target}/root{self._directory}/{node}" if node else f"/proc/{target}/ns/net"
         user = ["--user", "--preserve-credentials"] if self._rootless else []
         variables = [f"{OWNER_VARIABLE}={identity(os.getpid())}", f"PATH={_search_path()}"]
-        mounts = ["--mount", "--root", "--wd"] if sees_mounts else []
         return [
             "nsenter",
             f"--target={target}",

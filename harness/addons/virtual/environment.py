@@ -8,11 +8,9 @@ with slashes to a fixed size, and an unset one is replaced by a placeholder of t
 from __future__ import annotations
 
 import dataclasses
-import functools
 import hashlib
 import json
 import os
-import site
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -20,9 +18,10 @@ from typing import NamedTuple
 
 import splitbrain
 from splitbrain.harness.addons.virtual.file_view import DATA, PRIVATE, TEMPORARY, FileView
+from splitbrain.harness.clusters.real.host.confinement import inherited
 from splitbrain.nemesis.linux import programs
 
-#: The variables that a node inherits, with their sizes. Its adapter sets any others.
+#: The size of each variable that a node inherits. Its adapter sets any others.
 SEARCH_PATHS = {"PATH": 3072, "PYTHONPATH": 1024, "LD_LIBRARY_PATH": 1024, "CLASSPATH": 1024}
 DIRECTORIES = {"PYTHONHOME": 256, "PYTHONUSERBASE": 256, "JAVA_HOME": 256}
 UNUSED_ENTRY = PRIVATE / "none"  # a nonexistent last entry of a search path, which takes the padding
@@ -36,13 +35,6 @@ _FIXED_VARIABLES = {
     "PYTHONHASHSEED": "random",  # the tracer supplies the random bytes, from the run's seed
     "JAVA_TOOL_OPTIONS": f"{JAVA_OPTIONS} -Djava.io.tmpdir={TEMPORARY}",
 }
-
-
-def inherited() -> dict[str, str]:
-    """Return the user's values of the variables that nodes inherit; empty for one that is not set."""
-    values = {name: os.environ.get(name, "") for name in (*SEARCH_PATHS, *DIRECTORIES)}
-    # A node has another HOME, but must still find a splitbrain that was installed with `pip --user`.
-    return values | {"PATH": values["PATH"] or os.defpath, "PYTHONUSERBASE": site.getuserbase()}
 
 
 def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
@@ -69,10 +61,10 @@ class NodeLaunch(NamedTuple):
     order: programs.Order | None
 
 
-def node_launch(argv: Sequence[str], view: FileView) -> NodeLaunch:
+def node_launch(argv: Sequence[str], secrets: Mapping[str, str], view: FileView) -> NodeLaunch:
     """Adapt a node's command line to its `view`, and make the files that it names visible there."""
     values, order = inherited(), None
-    view.reveal([*argv, *values.values(), *sys.path, sys.base_prefix, programs.__file__])
+    view.reveal_launch(argv, {**values, **secrets})
     # The module `programs` starts a user's servers; its last argument is an `Order`, which lists their commands.
     if programs.__name__ in argv:
         order = programs.order_of(argv[-1])
@@ -86,15 +78,10 @@ def node_launch(argv: Sequence[str], view: FileView) -> NodeLaunch:
 def translated_secrets(variables: Mapping[str, str], view: FileView) -> dict[str, str]:
     """Return a node's secret variables for its `view`. They may hold whole files of its order, which name paths."""
     secrets = {
-        name: _translate_paths(view, text) if isinstance(text, str) else text
+        name: view.translate(text) if isinstance(text, str) else text
         for name, text in programs.secrets_in(variables).items()
     }
     return {programs.SECRETS_VARIABLE: json.dumps(secrets)} if secrets else {}
-
-
-def _translate_paths(view: FileView, text: str) -> str:
-    view.reveal([text])
-    return view.translate(text)
 
 
 def needs_launcher(order: programs.Order, data: Path) -> bool:
@@ -109,15 +96,13 @@ def needs_launcher(order: programs.Order, data: Path) -> bool:
 
 def _translate_order(order: programs.Order, view: FileView) -> programs.Order:
     """Return an order with its paths translated to those inside the node. The caller sets the PATH separately."""
-    translate_paths = functools.partial(_translate_paths, view)
-    view.reveal([order.search_path()])
     return dataclasses.replace(
         order,
-        commands=[list(map(translate_paths, command)) for command in order.commands],
-        prepare=[list(map(translate_paths, command)) for command in order.prepare],
-        files={name: translate_paths(text) for name, text in order.files.items()},
+        commands=[list(map(view.translate, command)) for command in order.commands],
+        prepare=[list(map(view.translate, command)) for command in order.prepare],
+        files={name: view.translate(text) for name, text in order.files.items()},
         environment={
-            name: translate_paths(value) for name, value in order.environment.items() if name != "PATH"
+            name: view.translate(value) for name, value in order.environment.items() if name != "PATH"
         },
         path=[],
         last_path=[],

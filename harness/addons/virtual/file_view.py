@@ -1,7 +1,7 @@
 """The files that a host (a simulated machine) sees, which must be the same in every run and in every checkout.
 
-A host without an image sees this machine's file system, with some bind mounts on top. This module prepares their
-sources, and the host's tracer mounts them in a private mount namespace.
+A host without an image sees this machine's file system, with some mounts on top, among them a node's `PrivateFolders`.
+This module prepares their sources, and the host's tracer mounts them in a private mount namespace.
 
 Even the length of a path shifts a program's later allocations, and with them the times of its garbage collections. So
 a node's data and the user's *project* (the directory of the adapter) are mounted at fixed paths.
@@ -13,29 +13,27 @@ import contextlib
 import itertools
 import os
 import re
-import shutil
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from splitbrain.harness.addons.tracing import UPTIME_US
 from splitbrain.harness.addons.virtual.net.internet import MTU
+from splitbrain.harness.clusters.real.host.private_folders import PATH_START, PATH_TAIL, PrivateFolders
+from splitbrain.harness.clusters.real.host.scratch import SHARED_MEMORY
 from splitbrain.harness.sim.kernel.loop import US_PER_S
+from splitbrain.nemesis.linux.mounts import Mount
 
 #: Holds a host's private files. This mount point exists on every machine, and each host needs its own /dev/shm anyway.
-PRIVATE = Path("/dev/shm")  # noqa: S108
+PRIVATE = SHARED_MEMORY
 DATA, TEMPORARY = PRIVATE / "node", PRIVATE / "tmp"
 PRELOAD = PRIVATE / "random.so"  # the tracer's `LD_PRELOAD` library
 PROJECT = PRIVATE / ".src/_/_/.project"  # nested, so that it has parents to mirror
 #: The nearest parents of `PROJECT` get links to the entries of the real project's parents, so that `../lib` works.
 MIRRORED_PARENTS, MIRRORED_ENTRIES_MAX = 3, 1000
-SHARED_TEMPORARIES = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
 NAME_CACHE = Path("/run/nscd")  # hidden, or this machine's name service cache would answer the host's lookups
 INTERFACES, CONTROL_GROUPS = Path("/sys/class/net"), Path("/sys/fs/cgroup")
 
-# Regular expressions for a path within a text: the boundary before it, and its part after a known directory.
-_PATH_START = r"(?<![\w.-])"
-_PATH_TAIL = r"""(?:/[^\s"':;,=()<>|&*]*)?"""
 _NAME_SERVICES = "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n"
 _FIXED_FILES = {
     "/proc/loadavg": "0.00 0.00 0.00 1/1 1\n",
@@ -90,8 +88,7 @@ class FileView:
         self._scratch, self._private = scratch, scratch / "private"
         self._project: Path | None = None
         self._sources: dict[Path, Path] = {}  # the source of each bind mount, by its target
-        self._own_tmp_directories: dict[Path, Path] = {}  # the host's own replacements for /tmp and /var/tmp
-        self._examined: set[str] = set()  # the texts of `reveal` that name neither of those
+        self._folders: PrivateFolders | None = None
         self._backing_path(TEMPORARY).mkdir(parents=True)
         self._backing_path(PRELOAD).touch()
         self._sources[self._backing_path(PRELOAD)] = preload
@@ -101,12 +98,12 @@ class FileView:
         return self._private / path.relative_to(PRIVATE)
 
     def real_path(self, path: Path) -> Path:
-        """Return the path at which the harness finds a file that the host sees at `path`, anywhere."""
-        # Undo the mounts from last to first, since the source of one may lie within the target of an earlier one.
-        for source, target in reversed(self._mounts()):
-            if path.is_relative_to(target):
-                path = source / path.relative_to(target)
-        return path
+        """Return the path at which the harness finds a file that the host has written to `path`."""
+        if path.is_relative_to(DATA):
+            return self._sources[self._backing_path(DATA)] / path.relative_to(DATA)
+        if self._project is not None and path.is_relative_to(PROJECT):
+            path = self._project / path.relative_to(PROJECT)
+        return self._backing_path(path) if self._folders is None else self._folders.real_path(path)
 
     def _mount_directory(self, source: Path, path: Path) -> None:
         self._backing_path(path).mkdir(parents=True, exist_ok=True)
@@ -128,16 +125,13 @@ class FileView:
         self._sources[NAME_CACHE] = self._write(NAME_CACHE / "off", "").parent
 
     def add_node(self, data: Path, project: Path | None) -> None:
-        """Add what only nodes have: a data directory, the user's project, and their own /tmp and /var/tmp."""
+        """Add what only nodes have: a data directory, the user's project, and their own temporary folders."""
         self._mount_directory(data, DATA)
-        for number, shared in enumerate(filter(Path.is_dir, SHARED_TEMPORARIES)):
-            self._own_tmp_directories[shared] = PRIVATE / f".tmp{number}"
-            self._backing_path(self._own_tmp_directories[shared]).mkdir()
-            self._backing_path(self._own_tmp_directories[shared]).chmod(0o1777)
+        self._folders = PrivateFolders(self._private, project)
         if project is None or project == project.parent:  # there is none, or it is "/"
             return
         self._project = project
-        self._mount_directory(project, PROJECT)
+        self._mount_directory(self._folders.staged_path(project), PROJECT)
         for real, mirror in zip(
             project.parents[:MIRRORED_PARENTS], self._backing_path(PROJECT).parents, strict=False
         ):
@@ -153,49 +147,31 @@ class FileView:
             return text
         # A project path as short as /app may also occur in a URL, so then only paths of regular files are replaced.
         is_present = os.path.exists if len(project.parts) > 2 else os.path.isfile
-        pattern = rf"{_PATH_START}{re.escape(str(project))}(?![\w.-])({_PATH_TAIL})"
+        pattern = rf"{PATH_START}{re.escape(str(project))}(?![\w.-])({PATH_TAIL})"
         return re.sub(
             pattern, lambda match: f"{PROJECT}{match[1]}" if is_present(match[0]) else match[0], text
         )
 
-    def reveal(self, texts: Iterable[str]) -> None:
-        """Make the entries of the real /tmp and /var/tmp that these texts mention visible to the node.
-
-        For example, the argument "--config=/tmp/build/a.conf" reveals all of /tmp/build.
-        """
-        new_texts = [text for text in texts if text not in self._examined]
-        # An entry that a text names may appear later, so such a text is examined at each start.
-        self._examined.update(
-            text for text in new_texts if not any(str(shared) in text for shared in SHARED_TEMPORARIES)
-        )
-        for text, shared in itertools.product(new_texts, self._own_tmp_directories):
-            # A text may contain paths, or be a list of them like PATH, whose entries may be links into `shared`.
-            embedded_paths = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
-            entries = [entry for entry in text.split(os.pathsep) if entry.startswith("/")]
-            # Unlike `Path.exists`, this accepts overlong names.
-            existing = list(filter(os.path.exists, entries))
-            paths = [*map(os.path.normpath, [*embedded_paths, *existing]), *map(os.path.realpath, existing)]
-            for path in (Path(path) for path in dict.fromkeys(paths) if path.startswith(f"{shared}/")):
-                if os.path.isdir(path.parent):  # noqa: PTH112 - must accept overlong names
-                    with contextlib.suppress(OSError):  # the node could not read it either
-                        self._reveal_entry(shared, path.parts[len(shared.parts)])
-
-    def _reveal_entry(self, shared: Path, name: str) -> None:
-        source, path = shared / name, self._own_tmp_directories[shared] / name
-        if source.is_dir():
-            self._mount_directory(source, path)
-        elif source.is_file() and not self._backing_path(path).exists():
-            shutil.copy(source, self._backing_path(path))
-
-    def _mounts(self) -> list[tuple[Path, Path]]:
-        """Return the source and target of each bind mount, in the order of mounting."""
-        mounts = [(source, target) for target, source in self._sources.items() if target.exists()]
-        mounts += [
-            (self._private, PRIVATE),
-            *((own, shared) for shared, own in self._own_tmp_directories.items()),
-        ]
-        return mounts
+    def reveal_launch(self, argv: Sequence[str], variables: Mapping[str, str]) -> None:
+        """Show a node the entries of the real temporary folders that a command line and its variables name."""
+        assert self._folders is not None, "the host is a node"
+        self._folders.reveal_launch(argv, variables)
 
     def options(self) -> list[str]:
-        """Return the options that make the tracer mount all this."""
-        return [word for source, target in self._mounts() for word in ("--mount", str(source), str(target))]
+        """Return the options that make the tracer mount all this, for one start."""
+        mounts = [
+            Mount(str(source), str(target)) for target, source in self._sources.items() if target.exists()
+        ]
+        if self._folders is None:
+            mounts.append(Mount(str(self._private), str(PRIVATE)))
+        else:
+            mounts = self._folders.mounts(mounts)
+        options = []
+        for mount in mounts:
+            options += ["--overlay" if mount.is_overlay else "--mount", mount.source, mount.target]
+        return options
+
+    def close(self) -> None:
+        """Remove what the view keeps outside its directory."""
+        if self._folders is not None:
+            self._folders.close()

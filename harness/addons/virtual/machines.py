@@ -158,6 +158,7 @@ class VirtualMachines(Machines):
 
     def _add_view(self, name: str, directory: Path, names: Mapping[str, str]) -> FileView:
         view = self._views[name] = FileView(directory / "hosts" / name, preload_of(self._tracer))
+        self._resources.callback(view.close)
         view.describe_machine(self._machine_files(name, name) | file_view.name_files(names))
         return view
 
@@ -279,7 +280,9 @@ class VirtualMachines(Machines):
 
     async def start(self, node: str) -> None:
         view = self._file_view(node)
-        argv, variables, order = environment.node_launch(self._argv(sys.executable, node, DATA), view)
+        argv, variables, order = environment.node_launch(
+            self._argv(sys.executable, node, DATA), self.service.secret_variables(), view
+        )
         variables |= self.fuse.environment(DATA) | self._node_variables(node, DATA)
         variables |= environment.translated_secrets(variables, view)
         if order is not None and not environment.needs_launcher(order, self._data_of(node)):
@@ -312,7 +315,7 @@ class VirtualMachines(Machines):
         """Return a command that runs next to a node's server, with the same user, directory and variables."""
         argv = command_as_node(self._argv(sys.executable, node, DATA), arguments, timeout_s)
         view = self._file_view(node)
-        launch = environment.node_launch(argv, view)
+        launch = environment.node_launch(argv, self.service.secret_variables(), view)
         secrets = environment.translated_secrets(self.service.secret_variables(), view)
         return Command(launch.argv, launch.variables | secrets, str(DATA))
 

@@ -3,11 +3,15 @@
 `real.machines.Machines` documents the methods. *Shims* are the `LD_PRELOAD` libraries for clock and disk faults.
 `Netns.command(node, argv)` wraps a command line so that it runs in a node's namespace. With None for the node, it runs
 in the namespace of the bridge between the nodes, where the clients and the load balancer are.
+
+Each start of a node also gets a new mount namespace, with the node's `PrivateFolders`. Its commands run in there too.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import functools
 import os
 import shutil
 import signal
@@ -23,10 +27,11 @@ from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.faults import shims
 from splitbrain.harness.clusters.real.faults.shims import ShimFiles
-from splitbrain.harness.clusters.real.host import balancer, scratch
+from splitbrain.harness.clusters.real.host import balancer, confinement, scratch
 from splitbrain.harness.clusters.real.host.cgroups import Groups
 from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
+from splitbrain.harness.clusters.real.host.private_folders import TMP, PrivateFolders
 from splitbrain.harness.clusters.real.host.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import (
@@ -36,6 +41,7 @@ from splitbrain.harness.clusters.real.machines import (
     empty_directory,
     read_local_assertions,
 )
+from splitbrain.harness.definition.config.paths import project_of
 from splitbrain.harness.definition.drivers.base import Service
 from splitbrain.harness.definition.drivers.node_commands import CommandResult
 from splitbrain.harness.definition.plan import Plan
@@ -45,7 +51,8 @@ from splitbrain.nemesis.linux import power, shim, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.children import finish, start
 from splitbrain.nemesis.linux.damage import inflict
-from splitbrain.nemesis.linux.netns import Netns, NetnsError
+from splitbrain.nemesis.linux.mounts import Mount, MountError, MountNamespaces
+from splitbrain.nemesis.linux.netns import HOLDER_MOUNTS, Netns, NetnsError
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.linux.shells import ShellReach
 from splitbrain.nemesis.target import Damage, ProcessState
@@ -79,6 +86,10 @@ class LocalMachines(Machines):
         self._scratch: Path | None = None  # a temporary directory for the shims and their control files
         self._cgroups: Groups | None = None
         self._libraries: Mapping[str, PurePosixPath] = {}  # the compiled shim of each kind
+        self._mount_namespaces: MountNamespaces | None = None
+        self._folders: dict[str, PrivateFolders] = {}
+        self._machine_copies: dict[str, list[Mount]] = {}  # by node, if the plan is confined
+        self._private_files = contextlib.ExitStack()
 
     # -- opening and closing ------------------------------------------------------------------------------------
 
@@ -91,6 +102,7 @@ class LocalMachines(Machines):
             self._net = Netns(self._names)
         except NetnsError as error:
             raise SetupError(f"cluster 'local': {error}") from None
+        self._add_private_files(self._net, self._scratch)
         self.network = Network(
             ShellReach(self._net.command),
             self._net.addresses,
@@ -106,6 +118,20 @@ class LocalMachines(Machines):
                 self._net.command(None, []), self.service, self._net.addresses,
                 f"{self._net.client_address}:{balancer.PORT}", self._scratch, self.log_file(LOAD_BALANCER),
             )  # fmt: skip
+
+    def _add_private_files(self, net: Netns, control_directory: Path) -> None:
+        directory = scratch.make("files").resolve()
+        self._private_files.callback(scratch.remove_tree, directory)
+        project = project_of(self.plan.config.system)
+        for node in self._names:
+            folders = self._folders[node] = PrivateFolders(directory / node / "folders", project)
+            self._private_files.callback(folders.close)
+            folders.keep_real(self._data_of(node))
+            folders.keep_real(control_directory)
+            if self.plan.is_confined:
+                self._machine_copies[node] = confinement.copy_machine_files(directory / node / "machine")
+        self._mount_namespaces = MountNamespaces(functools.partial(net.command, None, mounts=HOLDER_MOUNTS))
+        self._private_files.callback(self._mount_namespaces.close)
 
     async def _mount(self, node: str) -> None:
         """Put a FUSE disk over the node's directory; this process still sees the real one."""
@@ -139,6 +165,7 @@ class LocalMachines(Machines):
             self._cgroups.remove()
         if self._net is not None:
             self._net.close()
+        self._private_files.close()
         if self._scratch is not None:
             shutil.rmtree(self._scratch, ignore_errors=True)
         if self.service.keep is not None:
@@ -183,27 +210,48 @@ class LocalMachines(Machines):
         return await asyncio.to_thread(power.cut, self._data_of(node), self.shims.synced(node), torn=torn)
 
     async def start(self, node: str) -> None:
-        assert self._net is not None, "the cluster is open"
         if node in self._orphans:
             await asyncio.to_thread(self._kill_orphans, node, KILL_TIMEOUT_S)
         data = self._data_of(node)
         argv = self._argv(sys.executable, node, data)
+        environment = self._environment(node, data)
+        self._folders[node].reveal_launch(argv, environment)
+        self._renew_mounts(node)
         # setpriv makes the kernel kill the node when the harness exits.
-        command = self._net.command(
-            node, ["setpriv", "--pdeathsig", "KILL", *argv], sees_mounts=self.fuse.is_used
-        )
+        command = self._command_on(node, ["setpriv", "--pdeathsig", "KILL", *argv])
         if self._cgroups is not None:
             command = self._cgroups.command(node, command)
         with self.log_file(node).open("ab") as log:
-            self._processes[node] = self._spawn(command, log, self._environment(node, data))
+            self._processes[node] = self._spawn(command, log, environment)
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        data, folders = self._data_of(node), self._folders[node]
+        argv = command_as_node(self._argv(sys.executable, node, data), command, timeout_s)
+        environment = self._base_environment(data) | self.service.secret_variables()
+        mount_count = folders.mount_count
+        folders.reveal_launch(argv, environment)
+        if folders.mount_count != mount_count:  # the command names a directory that the server does not see
+            self._renew_mounts(node)
+        return await run_process(self._command_on(node, argv), environment)
+
+    def _renew_mounts(self, node: str) -> None:
+        assert self._mount_namespaces is not None, "the cluster is open"
+        folders, directory = self._folders[node], str(Path.cwd())
+        folders.reveal([directory])
+        try:
+            self._mount_namespaces.renew(node, folders.mounts(self._machine_copies.get(node, ())), directory)
+        except MountError as error:
+            raise SetupError(
+                f"cluster 'local': {node} cannot get its own /tmp, /var/tmp and /dev/shm: {error}; "
+                "keep the project, its store and the server outside these folders, or use --cluster docker"
+            ) from None
+
+    def _command_on(self, node: str, argv: Sequence[str]) -> list[str]:
         assert self._net is not None, "the cluster is open"
-        argv = command_as_node(self._argv(sys.executable, node, self._data_of(node)), command, timeout_s)
-        return await run_process(
-            self._net.command(node, argv, sees_mounts=self.fuse.is_used),
-            self.service.secret_variables() | self._launcher_variables(),
-        )
+        assert self._mount_namespaces is not None, "the cluster is open"
+        if self.plan.is_confined:
+            argv = [*confinement.WRAPPER, *argv]
+        return self._net.command(node, argv, mounts=self._mount_namespaces.nsenter_options(node))
 
     def _spawn(
         self, command: list[str], log: BinaryIO, environment: Mapping[str, str]
@@ -225,13 +273,19 @@ class LocalMachines(Machines):
         )
         # This variable tells the system under test where to write the outcomes of its own assertions.
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, control_directory)
-        variables |= self._launcher_variables()
-        return dict(os.environ) | variables | self.service.secret_variables() | self.fuse.environment(data)
+        variables |= self.service.secret_variables() | self.fuse.environment(data)
+        return self._base_environment(data) | variables
+
+    def _base_environment(self, data: Path) -> dict[str, str]:
+        """Return the variables that a node's server and its commands share, apart from the secrets."""
+        inherited = confinement.variables(data) if self.plan.is_confined else dict(os.environ)
+        return inherited | {"TMPDIR": str(TMP)} | self._launcher_variables()
 
     reads_assertions_cheaply = True
 
     async def read_assertions(self, node: str) -> bytes | None:
-        return read_local_assertions(self._environment(node, self._data_of(node))[SDK_OUTPUT_VARIABLE])
+        file = Path(self._environment(node, self._data_of(node))[SDK_OUTPUT_VARIABLE])
+        return read_local_assertions(self._folders[node].real_path(file))
 
     def pids(self, node: str) -> Sequence[int]:
         return tree.members(self._processes[node].pid)

@@ -39,7 +39,9 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     if run_dir is not None:
         plan = performed(plans.read(Path(run_dir, PLAN), allow_code=True), Path(run_dir))
         plan = cut.of_run(plan, Path(run_dir))
-    return trials.task_of(trials.moved(plan, cluster_for(saved)))
+    moved = trials.moved(plan, cluster_for(saved))
+    trials.require_no_wider_access(plan.config, moved.config)
+    return trials.task_of(moved)
 
 
 def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:

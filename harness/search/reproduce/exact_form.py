@@ -41,7 +41,14 @@ def runs_in_simulator(config: Config) -> bool:
 
 
 def config_of(config: Config) -> Config:
-    """Return the settings that run a real cluster's system on virtual time, or raise `ConfigError`."""
+    """Return the settings that may run a real cluster's system on virtual time, or raise `ConfigError`."""
+    exact = requested_config_of(config)
+    trials.require_no_wider_access(config, exact)
+    return exact
+
+
+def requested_config_of(config: Config) -> Config:
+    """Like `config_of`, for a user who has asked for virtual time."""
     if config.cluster_kind.has_virtual_time:
         raise ConfigError(f"its suite now runs on {config.cluster}")
     if runs_in_simulator(config):
@@ -52,18 +59,11 @@ def config_of(config: Config) -> Config:
     if why := availability.why_unavailable("virtual"):
         raise ConfigError(f"the virtual cluster is not available: {why}")
     virtual = trials.moved_config(config, "virtual")
-    if kind.programs == "machine" or config.has_containers:
+    if kind.programs == "machine" or config.has_containers or config.binaries is not None:
         return virtual
-    if config.binaries is None:
-        from splitbrain.harness.clusters.docker.system_image import image_of  # noqa: PLC0415 - loads the Docker SDK
+    from splitbrain.harness.clusters.docker.system_image import image_of  # noqa: PLC0415 - loads the Docker SDK
 
-        return replace(virtual, image=image_of(system.service))
-    if type(system.adapter).__module__.startswith("splitbrain.harness."):
-        # It writes only to a node's directory.
-        return virtual
-    raise ConfigError(
-        "without an image, its servers could change this machine's files; `replay --cluster virtual` tries it anyway"
-    )
+    return replace(virtual, image=image_of(system.service))
 
 
 def tries(saved: Saved, config: Config, key: Any, root_seed: int) -> Iterator[Task]:

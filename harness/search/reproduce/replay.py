@@ -123,7 +123,8 @@ class Replay:
                 lambda other: _with_options(_on_hosts(other, hosts), system_options, image)
             )
             if is_exact_form and exact is not None:
-                plan = _with_options(exact, system_options, exact_form.config_of(plan.config).image)
+                config_of = exact_form.config_of if cluster is None else exact_form.requested_config_of
+                plan = _with_options(exact, system_options, config_of(plan.config).image)
                 self.saved, self.form = self.saved.with_plan(FormName.EXACT, plan), FormName.EXACT
         self._group = "exact" if is_exact_form else "saved"
         self._unfired: list[str] | None = None

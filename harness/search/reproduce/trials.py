@@ -395,6 +395,23 @@ def destinations(config: Config) -> list[str]:
     ]
 
 
+def require_no_wider_access(named: Config, other: Config) -> None:
+    """Raise `ConfigError` if nodes could change more files with the `other` settings than with the user's.
+
+    A command calls this before it tries a failure on a cluster of its own choice.
+
+        from                       to           why the nodes can change no more
+        containers                 containers   they have only their image, and copies of its mounts
+        local                      virtual      both have `PrivateFolders`, and virtual replaces further files
+        virtual, without an image  local        `moved` confines the plan
+    """
+    if other.cluster_kind.programs == "machine" and named.cluster_kind.programs != "machine":
+        raise ConfigError(
+            "without an image, its servers could change this machine's files; "
+            f"`replay --cluster {other.cluster}` tries it anyway"
+        )
+
+
 def moved_config(config: Config, cluster: str) -> Config:
     """Return the settings for another kind of cluster, without those that only their own kind has."""
     new = cluster_kind(cluster)
@@ -420,7 +437,15 @@ def moved(plan: Plan, cluster: str) -> Plan:
         if new.is_traced
         else tuple(_timed(event) for event in plan.faults if not isinstance(event.fault, Hold))
     )
-    return replace(plan, config=config, faults=faults, is_replay=True, cpu_model=cpu_model_of(config))
+    is_confined = plan.config.cluster_kind.is_traced and config.cluster_kind.programs == "machine"
+    return replace(
+        plan,
+        config=config,
+        faults=faults,
+        is_replay=True,
+        cpu_model=cpu_model_of(config),
+        is_confined=is_confined,
+    )
 
 
 def _timed(event: FaultEvent) -> FaultEvent:

@@ -1,4 +1,4 @@
-/* The file system of a host that runs in an image: an overlay on the unpacked image, which becomes the root. */
+/* The overlays of a host. If it runs in an image, one on the unpacked image becomes its root. */
 #include "virtual_time.h"
 
 #include <errno.h>
@@ -6,6 +6,7 @@
 #include <limits.h>
 #include <linux/capability.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
@@ -13,7 +14,7 @@
 
 #define OLD_ROOT "/dev/.host"
 /* With xino, all files of the overlay have one device, and keep their inodes across restarts. */
-#define OVERLAY "lowerdir=image,upperdir=changes,workdir=work,userxattr,xino=on,volatile"
+#define OVERLAY "lowerdir=image,upperdir=changes,workdir=work,userxattr,xino=on,index=off,volatile"
 #define BIT(name) (1ULL << CAP_##name)
 #define DOCKER_CAPABILITIES                                                                                            \
   (BIT(CHOWN) | BIT(DAC_OVERRIDE) | BIT(FOWNER) | BIT(FSETID) | BIT(KILL) | BIT(SETGID) | BIT(SETUID) | BIT(SETPCAP) | \
@@ -23,23 +24,34 @@
 #define WITH_SUBMOUNTS 0x8000
 
 bool is_container;
-static dev_t overlay_device, stable_device;
+static struct overlay { dev_t device, stable_device; } * overlays;
+static size_t overlay_count;
+
+/* Enters the directory, which has the layers that `OVERLAY` names. */
+void mount_overlay(const char *directory, const char *target) {
+  struct stat changes, mounted;
+  if (chdir(directory) != 0 || stat("changes", &changes) != 0 || mount("overlay", target, "overlay", 0, OVERLAY) != 0 ||
+      stat(target, &mounted) != 0 || (overlays = reallocarray(overlays, overlay_count + 1, sizeof *overlays)) == NULL)
+    fail(is_container ? "mount an image with overlayfs"
+                      : "mount a folder of /tmp, /var/tmp or /dev/shm with overlayfs, which needs Linux 5.11");
+  overlays[overlay_count++] = (struct overlay){mounted.st_dev, ~changes.st_ino};
+}
 
 /* The directory has a link `image`, the directories of `OVERLAY`, an empty `root`, and the container's `dev`. */
 void enter_image(const char *directory) {
-  struct stat changes, root_directory;
-  if (chdir(directory) != 0 || stat("changes", &changes) != 0 || mount("overlay", "root", "overlay", 0, OVERLAY) != 0)
-    fail("mount an image with overlayfs");
+  mount_overlay(directory, "root");
   if (mount("proc", "root/proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC, NULL) != 0 ||
       mount("dev", "root/dev", NULL, MS_BIND, NULL) != 0 || syscall(SYS_pivot_root, "root", "root" OLD_ROOT) != 0 ||
-      chdir("/") != 0 || stat("/", &root_directory) != 0)
+      chdir("/") != 0)
     fail("enter an image");
-  overlay_device = root_directory.st_dev;
-  stable_device = ~changes.st_ino;
 }
 
-/* Each mount of the overlay gets whichever device number is free. */
-dev_t lasting_device(dev_t device) { return is_container && device == overlay_device ? stable_device : device; }
+/* Each mount of an overlay gets whichever device number is free. */
+dev_t lasting_device(dev_t device) {
+  for (size_t i = 0; i < overlay_count; i++)
+    if (overlays[i].device == device) return overlays[i].stable_device;
+  return device;
+}
 
 void make_directories(const char *path) {
   char part[PATH_MAX];

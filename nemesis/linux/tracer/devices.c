@@ -1,4 +1,4 @@
-/* Gives each bind mount of a host a device number of its own.
+/* Gives each bind mount and overlay of a host a device number of its own.
  *
  * A host's directories are bind mounts of one file system, and a rename or link between two mounts fails with EXDEV.
  * Programs predict that by comparing st_dev. The mounts stay separate, so that data can enter the data directory only
@@ -26,8 +26,10 @@ void number_bind_mounts(void) {
   FILE *table = fopen("/proc/self/mountinfo", "re");
   if (table == NULL) fail("list its mounts");
   char *source, *target;
-  for (unsigned id; fscanf(table, "%u %*s %*s %ms %ms%*[^\n]", &id, &source, &target) == 3;) {
-    if (strcmp(source, "/") != 0 && strcmp(target, "/") != 0) {
+  unsigned id, high, low;
+  while (fscanf(table, "%u %*s %u:%u %ms %ms%*[^\n]", &id, &high, &low, &source, &target) == 5) {
+    bool is_overlay = lasting_device(makedev(high, low)) != makedev(high, low);
+    if ((is_overlay || strcmp(source, "/") != 0) && strcmp(target, "/") != 0) {
       uint32_t digest = 0;
       for (const char *letter = target; *letter != '\0'; letter++) digest = digest * 257 + *letter;
       if ((mounts = reallocarray(mounts, mount_count + 1, sizeof *mounts)) == NULL) fail("list its mounts");

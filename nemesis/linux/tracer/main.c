@@ -16,6 +16,7 @@
  *   --create PATH                                  in a container, create a directory and its parents
  *   --read-only PATH                               in a container, protect a mount
  *   --mount SOURCE TARGET                          on such a host, replace a file or a directory
+ *   --overlay DIRECTORY TARGET                     on such a host, mount the layers in this directory
  *   --preload LIBRARY                              add to LD_PRELOAD, for the program alone
  *   --directory PATH                               change to this directory
  */
@@ -115,6 +116,9 @@ static char **apply_options(char **words, char **end) {
       words += 2;
     } else if (end - words > 2 && is_host && strcmp(*words, "--mount") == 0) {
       (is_container ? mount_into_image : mount_over)(words[1], words[2]);
+      words += 3;
+    } else if (end - words > 2 && is_host && strcmp(*words, "--overlay") == 0) {
+      mount_overlay(words[1], words[2]);
       words += 3;
     } else if (end - words > 1 && strcmp(*words, "--directory") == 0) {
       if (chdir(words[1]) != 0) fail("enter the program's directory");

@@ -213,6 +213,7 @@ void report_ended_command(void);
 
 /* container.c */
 extern bool is_container;
+void mount_overlay(const char *directory, const char *target);
 void enter_image(const char *directory);
 dev_t lasting_device(dev_t device);
 void make_directories(const char *path);

@@ -198,7 +198,13 @@ def test_servers_from_containers_or_other_hosts_never_get_this_machines_files():
     own = replace(
         docker, system=f"{JOURNAL.parents[1]}/tests/support/one_register.py:OneRegister", binaries="/opt"
     )
-    for config in (own, *(replace(docker, cluster=cluster, hosts=("a",)) for cluster in ("ssh", "compose"))):
+    built_in = replace(docker, binaries="/opt")
+    assert exact_form.requested_config_of(built_in).cluster == "virtual"
+    for config in (
+        own,
+        built_in,
+        *(replace(docker, cluster=cluster, hosts=("a",)) for cluster in ("ssh", "compose")),
+    ):
         with pytest.raises(ConfigError, match="its servers"):
             exact_form.config_of(config)
 

@@ -39,7 +39,7 @@ def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_measures_that_a
     run, cli, tmp_path, monkeypatch
 ):
     with monkeypatch.context() as before_the_fix:
-        before_the_fix.setattr(silent_follower, "measure", lambda _config, _record: FollowerWait())
+        before_the_fix.setattr(silent_follower, "measure", mock.Mock(return_value=FollowerWait()))
         assert run("InSync", *STALL).returncode == 1
     done = cli("replay", "store/latest/plan.json", "--tries", 1, cwd=tmp_path)
     assert done.returncode == 0, done

@@ -2,14 +2,12 @@
 
 import json
 import shutil
-import tempfile
 from pathlib import Path
 from unittest import mock
 
 import pytest
 
 import splitbrain
-from splitbrain.harness.addons.virtual.file_view import FileView
 from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.run import calibration
 from splitbrain.harness.search.subjects.prepare import Prepared
@@ -161,20 +159,6 @@ def test_a_script_without_an_interpreter_is_not_passed_to_the_shell(run, project
     (project / "server").chmod(0o755)
     monkeypatch.setenv("PATH", str(project), prepend=":")
     assert "server: Exec format error" in run("NoProgramOnPath", "--fault", "none").stderr
-
-
-def test_a_file_that_appears_in_tmp_is_revealed_at_the_next_start(tmp_path):
-    view = FileView(tmp_path / "host", tmp_path / "preload")
-    view.add_node(tmp_path, None)
-    with tempfile.NamedTemporaryFile(dir="/tmp") as file:
-        late = Path(f"{file.name}.late")
-        view.reveal([f"--config={late}"])
-        try:
-            late.write_text("late")
-            view.reveal([f"--config={late}"])
-        finally:
-            late.unlink()
-    assert view.real_path(late).read_text() == "late"
 
 
 def test_a_node_that_dies_in_the_measurement_fails_the_run(run):

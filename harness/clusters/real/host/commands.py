@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -13,14 +12,14 @@ from splitbrain.harness.definition.drivers.node_commands import OUTPUT_BYTES_MAX
 from splitbrain.nemesis.linux import children, tree
 
 
-async def run_process(argv: Sequence[str], variables: Mapping[str, str] | None = None) -> CommandResult:
+async def run_process(argv: Sequence[str], environment: Mapping[str, str] | None = None) -> CommandResult:
     """Run a process to its end. It is killed with its children if it writes too much, or the caller is cancelled."""
     process = await children.start(
         *argv,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        env={**os.environ, **(variables or {})},
+        env=environment,
         preexec_fn=limit_restorer(),
     )
 

@@ -12,11 +12,15 @@ from pathlib import Path
 from splitbrain.nemesis.linux import netns, owners
 
 PREFIX = "sb-run-"
+SHARED_MEMORY = Path("/dev/shm")  # noqa: S108
 
 
-def make(kind: str) -> Path:
-    """Create a directory that the caller removes. It is readable by all, because nodes may run as other users."""
-    directory = Path(tempfile.mkdtemp(prefix=_prefix(kind)))
+def make(kind: str, parent: Path | None = None) -> Path:
+    """Create a directory that the caller removes. It is readable by all, because nodes may run as other users.
+
+    Its parent is the temporary directory, or `SHARED_MEMORY`.
+    """
+    directory = Path(tempfile.mkdtemp(prefix=_prefix(kind), dir=parent))
     directory.chmod(0o755)
     return directory
 
@@ -56,7 +60,8 @@ def _prefix(kind: str) -> str:
 def abandoned(owner: str = "") -> list[Path]:
     """Return the directories whose owning process is gone; with `owner`, only those of that process."""
     pid_pattern = owner.partition(":")[0] or "[0-9]*"
-    directories = sorted(Path(tempfile.gettempdir()).glob(f"{PREFIX}{pid_pattern}-*"))
+    parents = {Path(tempfile.gettempdir()), SHARED_MEMORY}
+    directories = sorted(path for parent in parents for path in parent.glob(f"{PREFIX}{pid_pattern}-*"))
     pids = {directory: directory.name.removeprefix(PREFIX).partition("-")[0] for directory in directories}
     return [
         directory

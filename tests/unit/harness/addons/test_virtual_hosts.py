@@ -249,9 +249,18 @@ def test_each_host_is_a_machine_of_its_own(run, tmp_path):
     assert [a != b for a, b in zip(first, second, strict=True)] == [True] * 4
 
 
-def test_a_directory_that_a_command_names_is_the_real_one(run, tmp_path):
-    run(f"open('{tmp_path}/new', 'x')")
-    assert (tmp_path / "new").exists()
+def test_a_directory_that_a_command_names_keeps_the_nodes_changes_apart(run, tmp_path):
+    def restart_later(machines):
+        machines.loop.call_at(5, machines.hosts["n1"].kill)
+        machines.loop.call_at(7, asyncio.ensure_future, machines.start("n1"))
+
+    script = f"""
+    os.chdir("{tmp_path}")
+    if not os.path.exists("new"): time.sleep(1); open("new", "w").write(str(os.stat(".").st_dev)); time.sleep(99)
+    print(round(time.time() - os.stat("new").st_mtime), open("new").read() == str(os.stat(".").st_dev))
+    """
+    assert run(script, on_open=restart_later) == ["6 True"]
+    assert not (tmp_path / "new").exists()
 
 
 def test_a_restart_keeps_file_times_and_changes_the_process_id(run):
