@@ -93,6 +93,11 @@ class Cluster:
         with Path(self.directory, f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen([*command, *self.members, *self.flags], stderr=log)
 
+    def command(self, *words: str) -> None:
+        """Run an operator's command."""
+        argv = [sys.executable, "-m", "splitbrain.raft", *words, *self.members]
+        subprocess.run(argv, check=True, stdout=subprocess.DEVNULL)
+
     def kill(self, name: str) -> None:
         process = self.processes.pop(name)
         process.kill()
@@ -137,6 +142,7 @@ def running(*flags: str, size: int = 3) -> Iterator[Cluster]:
         try:
             for name in cluster.names:
                 cluster.start(name)
+            cluster.command("found")
             yield cluster
         finally:
             for name in list(cluster.processes):

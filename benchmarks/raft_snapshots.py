@@ -1,9 +1,10 @@
-"""Do snapshots of a large state disturb the Raft store?
+"""Do snapshots and backups of a large state disturb the Raft store?
 
     python benchmarks/raft_snapshots.py [--keys 1000000] [--snapshots 10]
 
-Three servers with default settings are filled with keys of 100-byte values. Then 16 clients write until each server has
-taken that many snapshots. Meanwhile a fourth server joins, catches up by a snapshot, and becomes a voter.
+Three servers with default settings are filled with keys of 100-byte values. Then 16 clients write, first during a
+backup, and then until each server has taken that many snapshots. Meanwhile a fourth server joins, catches up by a
+snapshot, and becomes a voter.
 
 Memory is the resident size. "At rest" is measured after the writes and the last snapshot have ended, and "peak" is the
 kernel's high-water mark since the start of the process.
@@ -67,6 +68,24 @@ async def add_voter(cluster: Cluster, leader: str) -> float:
     return time.monotonic() - began
 
 
+async def back_up(cluster: Cluster, leader: str, keys: int) -> None:
+    term = (await call(cluster, leader, "GET", "/status"))[1]["term"]
+    waits_s: list[float] = []
+    file, began = Path(cluster.directory, "backup"), time.monotonic()
+    async with asyncio.TaskGroup() as group:
+        port = cluster.ports[leader]
+        writers = [
+            group.create_task(write_steadily(port, number, keys, waits_s)) for number in range(CLIENTS)
+        ]
+        await asyncio.to_thread(cluster.command, "backup", f"--to={file}")
+        for writer in writers:
+            writer.cancel()
+    elections = (await call(cluster, leader, "GET", "/status"))[1]["term"] - term
+    size = (await asyncio.to_thread(file.stat)).st_size
+    print(f"a backup of {size >> 20} MiB took {time.monotonic() - began:.1f} s")
+    print(f"{elections} elections; slowest of {len(waits_s)} writes {max(waits_s):.3f} s")
+
+
 async def measure(cluster: Cluster, keys: int, snapshots: int) -> None:
     for first in range(0, keys, KEYS_PER_TXN):
         ops = [["w", f"key{number:08}", VALUE] for number in range(first, first + KEYS_PER_TXN)]
@@ -74,6 +93,7 @@ async def measure(cluster: Cluster, keys: int, snapshots: int) -> None:
             pass
     leader = await cluster.leader()
     first_term = (await call(cluster, leader, "GET", "/status"))[1]["term"]
+    await back_up(cluster, leader, keys)
     goals = {name: snapshot_count(cluster, name) + snapshots for name in cluster.names}
     waits_s: list[float] = []
     began = time.monotonic()

@@ -22,6 +22,10 @@ services:
   n3: { <<: *node, hostname: n3, ports: ["127.0.0.1:8003:8000"], command: python3 -m splitbrain.raft --name n3 }
   n4: { <<: *node, hostname: n4, ports: ["127.0.0.1:8004:8000"], command: python3 -m splitbrain.raft --name n4 }
   n5: { <<: *node, hostname: n5, ports: ["127.0.0.1:8005:8000"], command: python3 -m splitbrain.raft --name n5 }
+  found: # founds the cluster if all five are empty, and otherwise changes nothing
+    <<: *node
+    command: python3 -m splitbrain.raft found --wait-s 120
+    depends_on: [n1, n2, n3, n4, n5]
   lb:
     image: splitbrain-lb
     init: true

@@ -5,6 +5,7 @@ python -m splitbrain.raft --name n1 --data-dir data/n1 \
         --member n2=127.0.0.1:7002,127.0.0.1:8002 \
         --member n3=127.0.0.1:7003,127.0.0.1:8003
 
+With `found`, `backup` or `restore` as its first word, it is an operator's command (`raft.commands`).
 SIGTERM transfers leadership and stops the server; SIGHUP reloads the certificates.
 """
 
@@ -29,8 +30,11 @@ def main(argv: list[str] | None = None) -> int:
     """Run a server until SIGTERM or SIGINT. Return 0, 254 for invalid settings, or 255 after a fatal error."""
     if sys.platform in ("win32",):  # noqa: FURB171 - with `==`, type checkers skip the rest
         return _report_exit(254, SettingsError("the server needs Linux or macOS; on Windows use WSL"))
+    words = sys.argv[1:] if argv is None else argv
+    if words and not words[0].startswith("-"):
+        return _run_command(words[0], words[1:])
     try:
-        settings = load(sys.argv[1:] if argv is None else argv)
+        settings = load(words)
     except SettingsError as error:
         return _report_exit(254, error)
     # The disk thread needs the GIL to report a finished sync, and must not wait Python's default of 5 ms for it.
@@ -47,6 +51,26 @@ def main(argv: list[str] | None = None) -> int:
     except (Broken, CorruptLog, DirectoryInUse, OSError) as error:
         return _report_exit(255, error)
     return _report_exit(0)
+
+
+def _run_command(command: str, words: list[str]) -> int:
+    from splitbrain.raft import commands  # noqa: PLC0415 - a server starts faster without it
+
+    if command not in commands.COMMANDS:
+        known = ", ".join(commands.COMMANDS)
+        return _report_exit(
+            254, SettingsError(f"{command!r} is no command; give {known}, or a server's flags")
+        )
+    logs.set_up(command, "text", "warning")
+    try:
+        sys.stdout.write(f"{commands.run(command, words)}\n")
+    except SettingsError as error:
+        return _report_exit(254, error)
+    except commands.CommandFailed as error:
+        return _report_exit(255, error)
+    except KeyboardInterrupt:
+        return _report_exit(255, commands.CommandFailed(f"`{command}` was interrupted; repeat it"))
+    return 0
 
 
 def _report_exit(code: int, error: Exception | None = None) -> int:

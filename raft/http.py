@@ -8,6 +8,8 @@
     POST DELETE          /v1/sessions[/{id}]
     POST                 /v1/request        a whole `raft.api.Request`; 200 and the `Response`, whatever it is
     GET POST             /members           list, add, promote, remove
+    POST                 /found             found a cluster (`raft.founding`)
+    GET                  /backup            a consistent copy of the state (`raft.backups`)
     POST                 /transfer          transfer leadership
     GET                  /health /leader /status /metrics /v1/log /v1/digest
 
@@ -26,12 +28,12 @@ import asyncio
 import itertools
 import uuid
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.raft import limits, logs, metrics
+from splitbrain.raft import backups, limits, logs, metrics
 from splitbrain.raft.api import (
     Command,
     Compacted,
@@ -45,6 +47,7 @@ from splitbrain.raft.api import (
     Watch,
 )
 from splitbrain.raft.browsers import reject_web_page
+from splitbrain.raft.founding import FoundingEndpoints
 from splitbrain.raft.http1 import Answer, Call, Http1, Refusal, Respond
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import (
@@ -65,6 +68,8 @@ if TYPE_CHECKING:
 
 _WATCH_WAIT_MS = 10_000  # an idle stream sends an empty list of events this often
 _ANONYMOUS_CLIENTS = 64  # client names that the requests without a `Client` header share
+_BACKUP_STEP_BYTES = 256 << 10
+_BACKUP_PAUSE_S = 0.001  # between two steps, so that other events come first
 _OPEN_PATHS = ("/health", "/leader")  # for probes, which have no token
 _decode_request = msgspec.json.Decoder(Request).decode
 
@@ -101,6 +106,7 @@ class HttpFront:
         self._tasks: set[asyncio.Task[None]] = set()
         self._routes: dict[tuple[str, str], Callable[[Call], Answer]] = {
             **Admin(server).routes,
+            **FoundingEndpoints(server).routes,
             ("GET", "/metrics"): self._on_metrics,
         }
 
@@ -125,6 +131,8 @@ class HttpFront:
             # Keys, transactions, leases and sessions are commands for the node; the other paths are for operators.
             if (command := command_of(call)) is not None:
                 self._on_command(call, command, respond)
+            elif (call.method, call.path.removeprefix("/v1")) == ("GET", "/backup"):
+                self._on_backup(call, respond)
             else:
                 respond(self._route(call))
         except Refusal as refusal:
@@ -151,13 +159,29 @@ class HttpFront:
         path = call.path if call.path.startswith("/v1/log") else call.path.removeprefix("/v1")
         handler = self._routes.get((call.method, path))
         if handler is None:
-            known = path in ("/request", "/watch") or any(path == other for _, other in self._routes)
+            known = path in ("/request", "/watch", "/backup") or any(
+                path == other for _, other in self._routes
+            )
             raise Refusal(405 if known else 404, f"there is no {call.method} {call.path}")
         return handler(call)
 
     def _on_metrics(self, _call: Call) -> Answer:
         text = metrics.text(self._server, self._traffic, len(self.http1.connections))
         return Answer(200, text.encode(), (("Content-Type", "text/plain; version=0.0.4; charset=utf-8"),))
+
+    def _on_backup(self, call: Call, respond: Respond) -> None:
+        """Stream the state as of a linearizable read, which has every write that was acknowledged before."""
+
+        def reply(response: Response) -> None:
+            if isinstance(response, Done):
+                parts = backups.encoded(self._server.node.machine.pieces(_BACKUP_STEP_BYTES))
+                respond(Answer(200, b"", (("Content-Type", "application/octet-stream"),), _in_steps(parts)))
+            elif isinstance(response, NotLeader):
+                respond(redirect(self._server, response.leader, call))
+            else:
+                respond(answer_of(Get, "", response))
+
+        self._submit(Request(self._anonymous_prefix, 0, Get("backup")), reply)
 
     # -- requests ----------------------------------------------------------------------------------
 
@@ -315,6 +339,12 @@ class HttpFront:
 
     def _watch_request(self, watch: Watch) -> Request:
         return Request(self._anonymous_prefix, 0, watch)
+
+
+async def _in_steps(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
+    for part in parts:
+        yield part
+        await asyncio.sleep(_BACKUP_PAUSE_S)
 
 
 def _json_line(value: Any) -> bytes:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+import splitbrain
 from splitbrain.raft.core import EntryKind, Leader
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.http1 import Answer, Call, Refusal
@@ -43,7 +44,7 @@ class _MembersBody(msgspec.Struct, forbid_unknown_fields=True):
     remove: str | None = None
 
 
-def _small_body(call: Call) -> bytes:
+def small_body(call: Call) -> bytes:
     """Return the body, or reject a large one.
 
     A membership enters the log and every snapshot, and the limit on the size of the stored data does not cover it.
@@ -90,15 +91,22 @@ class Admin:
         """Return the node's state and, on the leader, the replication progress of each peer."""
         node = self._server.node
         core = node.core
+        goal = core.config.goal
         status: dict[str, Any] = {
             **node.status()._asdict(),
+            "cluster_id": core.config.cluster_id or None,
+            "version": splitbrain.__version__,
             "config": {
                 "voters": core.voters,
                 "outgoing": core.config.outgoing,
                 "learners": core.config.learners,
                 "is_changing": core.is_changing_config,
+                "goal": None if goal is None else {"voters": goal.voters, "learners": goal.learners},
             },
             "is_blank": core.blank_id != 0,
+            "waits_for": node.waits_for(),
+            "blank_id": core.blank_id,
+            "first_config": core.first_config,
             "snapshot_index": core.snapshot.index if core.snapshot else 0,
             "first_index": core.log.offset + 1,
             "clock_us": node.machine.clock_us,
@@ -177,7 +185,7 @@ class Admin:
 
     def on_change_members(self, call: Call) -> Answer:
         """Start a membership change."""
-        requested = msgspec.json.decode(_small_body(call), type=_MembersBody)
+        requested = msgspec.json.decode(small_body(call), type=_MembersBody)
         node = self._server.node
         if not isinstance(node.core.role, Leader):
             return redirect(self._server, node.core.leader, call)
@@ -243,7 +251,7 @@ class Admin:
 
     def on_transfer(self, call: Call) -> Answer:
         """Start a leadership transfer."""
-        target = msgspec.json.decode(_small_body(call) or b"{}", type=_TransferBody).to
+        target = msgspec.json.decode(small_body(call) or b"{}", type=_TransferBody).to
         node = self._server.node
         if not isinstance(node.core.role, Leader):
             return redirect(self._server, node.core.leader, call)

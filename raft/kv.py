@@ -600,6 +600,11 @@ class KeyValue:
     # -- snapshots and digests ---------------------------------------------------------------------
 
     def snapshot(self, step_bytes: int) -> Iterator[bytes]:
+        """Return the `pieces` of a snapshot that replaces the log so far."""
+        self.has_used_own_limits = False
+        return self.pieces(step_bytes)
+
+    def pieces(self, step_bytes: int) -> Iterator[bytes]:
         """Capture the whole state, and return its JSON in pieces of about `step_bytes`, which are encoded on demand.
 
         Without the sessions, a retry after a restore would be applied twice. A large state has a line for each batch
@@ -612,7 +617,6 @@ class KeyValue:
             ["c",3,3,3,1,""]
             ]],"sessions":...}
         """
-        self.has_used_own_limits = False
         if self.keys.fits_one_step(step_bytes):
             return iter([_encode(self._stored(self.keys.stored()))])
         outline = _encode(self._stored(StoredKeys(self.keys.revision, self.keys.compacted, [], [])))
@@ -664,6 +668,14 @@ class KeyValue:
         """Replace the state with that of a machine that has loaded a snapshot."""
         self.keys, self.sessions, self.leases = loaded.keys, loaded.sessions, loaded.leases
         self.clock_us, self._named, self.table_limits = loaded.clock_us, loaded._named, loaded.table_limits
+
+    def start_new_history(self, revision: int) -> None:
+        """Continue with a revision above any that the lost part of the old history can have had.
+
+        A watch from before is then told that it has missed changes. Generated names do not repeat either.
+        """
+        self.keys.forget_events()
+        self.keys.revision = self.keys.compacted = self._named = revision
 
     def parts(self) -> dict[str, Any]:
         """Return the whole state as named parts, which are equal on nodes that have applied the same log."""

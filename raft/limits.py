@@ -26,6 +26,7 @@ from collections.abc import Iterator
 import msgspec
 
 from splitbrain.raft.api import Branch, Cas, Command, Grant, If, Json, Put, Request, Txn
+from splitbrain.raft.core import Options
 
 OPERATIONS_MAX = 10_000  # conditions and operations of a transaction
 KEY_BYTES_MAX = 16 << 10  # of a key that is written
@@ -49,6 +50,13 @@ class TableLimits(msgspec.Struct, frozen=True, array_like=True):
     leases_max: int = 10_000
     watch_events_max: int = 10_000
     watch_events_bytes_max: int = 64 << 20
+
+    @classmethod
+    def of(cls, options: Options) -> TableLimits:
+        """Return the limits among a server's options."""
+        return cls(
+            options.sessions_max, options.leases_max, options.watch_events_max, options.watch_events_bytes_max
+        )
 
 
 class LimitExceeded(Exception):

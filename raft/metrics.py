@@ -57,6 +57,7 @@ def _gauges(server: Server, connections: int) -> list[str]:
         "raft_term": (core.term, "Current term."),
         "raft_is_leader": (int(isinstance(core.role, Leader)), "1 if this server leads."),
         "raft_has_leader": (int(core.leader is not None), "1 if this server knows a leader."),
+        "raft_is_blank": (int(core.blank_id != 0), "1 until this server is founded or admitted."),
         "raft_commit_index": (core.commit_index, "Last entry known to be committed."),
         "raft_applied_index": (node.applied_index, "Last entry applied to the store."),
         "raft_last_index": (core.log.last_index, "Last entry of the log."),
@@ -69,6 +70,8 @@ def _gauges(server: Server, connections: int) -> list[str]:
         "raft_voters": (len(core.voters), "Members that vote."),
         "raft_store_revision": (machine.keys.revision, "Changes of the store since its beginning."),
         "raft_store_keys": (len(machine.keys.records), "Keys in the store."),
+        "raft_store_bytes": (machine.used_bytes, "Size of the store, as the quota counts it."),
+        "raft_store_quota_bytes": (node.options.state_bytes_max, "Quota that this server sets as a leader."),
         "raft_leases": (len(machine.leases.leases), "Leases that are alive."),
         "raft_watches": (len(node.watches), "Waiting watches."),
         "raft_peer_connections": (

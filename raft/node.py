@@ -37,8 +37,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
-import msgspec
-
 from splitbrain.raft import limits, logs
 from splitbrain.raft.api import READS, NotLeader, Query, Refused, Reply, Request, Unknown, Watch
 from splitbrain.raft.clock import ClusterClock
@@ -47,6 +45,7 @@ from splitbrain.raft.core import (
     Core,
     Entry,
     EntryKind,
+    FirstConfig,
     HardState,
     InstallSnapshot,
     Leader,
@@ -55,11 +54,13 @@ from splitbrain.raft.core import (
     Ready,
     Record,
     Saved,
+    SaveHardState,
     SaveSnapshot,
     Snapshot,
     SnapshotPart,
     TruncateFrom,
 )
+from splitbrain.raft.core.admission import draw_blank_id
 from splitbrain.raft.host import Host, Timer
 from splitbrain.raft.kv import KeyValue, encode_clock, encode_command, needs_clock
 from splitbrain.raft.limits import TableLimits
@@ -72,6 +73,13 @@ _FOREIGN_WARNINGS_MAX = 3
 _SNAPSHOT_PAUSE_US = 100  # between two steps of a snapshot, so that other events come first
 _ISOLATED_TIMEOUTS_MAX = 10  # election timeouts out of contact, after which a node serves no watches
 _OUT_OF_CONTACT = Refused("this server is out of contact with its cluster, or was removed; watch on another")
+
+_ADMISSION = "admission by the leader of its cluster"
+_FOUNDING = f"`python -m splitbrain.raft found`, or {_ADMISSION}"
+_REPEATED_FOUNDING = "the other voters to be founded; repeat `python -m splitbrain.raft found`"
+_RESTORE = (
+    "`python -m splitbrain.raft restore`: a majority has lost its data, and perhaps acknowledged writes"
+)
 
 
 class Status(NamedTuple):
@@ -115,7 +123,7 @@ class Node:
     """One member of a cluster. Call `start`, then pass it messages and requests. A crashed node is simply dropped.
 
     `is_founder` is for a simulator that knows what a server cannot: an empty disk was never lost, and `peers` never
-    change. Such a node is not blank (`raft.core.admission`), and does not log the first membership.
+    change. Such a node is not blank (`raft.core.admission`), needs no `found`, and does not log the first membership.
 
     Seeded bugs override `core_class`, `machine_class` and `forced_options` (see `raft.bugs`).
     """
@@ -138,18 +146,12 @@ class Node:
         self.name = name
         # A joining node starts outside the cluster, and learns the members from the leader that adds it.
         self.members = () if joining else tuple(sorted({*peers, name}))
+        self.is_joining = joining
         self._is_founder = is_founder
         self.host = host
         self.options = options = replace(options, **self.forced_options) if self.forced_options else options
         self.observer = observer
-        self.machine = self.machine_class(
-            TableLimits(
-                options.sessions_max,
-                options.leases_max,
-                options.watch_events_max,
-                options.watch_events_bytes_max,
-            )
-        )
+        self.machine = self.machine_class(TableLimits.of(options))
         self._snapshotter = Snapshotter(self.machine, options, self._schedule_snapshot_step)
         # The cluster's time: it advances by timestamps in the log, so that all nodes agree on it (`raft.clock`).
         self.clock = ClusterClock(host.now_us())
@@ -172,6 +174,7 @@ class Node:
         self._syncing = False
         self._in_turn = False
         self._foreign_warnings_left = _FOREIGN_WARNINGS_MAX
+        self._has_logged_loss = False
         self._timer: Timer | None = None
         self._timer_us = 0
         self._expiry_timer: Timer | None = None  # for leases and sessions
@@ -188,10 +191,11 @@ class Node:
         """Load the saved state, and start as a follower."""
         host = self.host
         saved = host.storage.load() or Saved()
-        if saved == Saved() and not self._is_founder:  # the disk is new, or was lost (`raft.core.admission`)
-            saved = Saved(HardState(blank_id=1 + int(host.random() * (1 << 48))))
+        members = self.members
+        if not (saved.entries or saved.snapshot or self._is_founder):  # the disk is new, or was lost
+            saved, members = self._blank(saved.hard_state), ()
         self.core = self.core_class(
-            self.name, self.members, saved, random=host.random, now_us=host.now_us(), options=self.options
+            self.name, members, saved, random=host.random, now_us=host.now_us(), options=self.options
         )
         self.core.prepare_install = self._snapshotter.prepare
         if self.core.snapshot is not None:
@@ -201,6 +205,39 @@ class Node:
         if self.observer:
             self.observer("started", term=self.core.term, last_index=self.core.log.last_index)
         self._run_turn()
+
+    def _blank(self, state: HardState) -> Saved:
+        """Return the state of a node without a log, which is blank (`raft.core.admission`)."""
+        if not state.blank_id:
+            state = HardState(state.term, state.voted_for, draw_blank_id(self.host.random))
+            if not self.is_joining:  # a founding names the id, and may be repeated after a restart
+                self._write((SaveHardState(state.term, state.voted_for, state.blank_id),))
+        return Saved(state)
+
+    def refuses_founding(self, first: FirstConfig) -> str | None:
+        """Return why this node cannot be a voter of this new cluster; None if it can, or already is."""
+        if self.is_joining:
+            return "it was started with --join"
+        if self.members != first.voters:
+            return f"its --member flags name {', '.join(self.members)}"
+        return self.core.refuses_founding(first)
+
+    def found(self, first: FirstConfig, data: bytes = b"") -> None:
+        """Become a voter of a new cluster that this node does not refuse (`raft.core.founding`)."""
+        self.core.found(first, data)
+        self._last_config = self.core.config  # this is no change of the members
+        self._run_turn()
+
+    def waits_for(self) -> str | None:
+        """Say what must happen before this node serves, if an election is not enough."""
+        core = self.core
+        if core.sees_blank_majority(self.host.now_us()):
+            return _RESTORE if core.first_config is None else _REPEATED_FOUNDING
+        if not core.blank_id:
+            return None
+        if self.is_joining or core.log.last_index or core.heard_cluster_id:
+            return _ADMISSION
+        return _FOUNDING
 
     def stop(self, reason: str = "asked to") -> None:
         """Ignore all further events. As in a crash, nothing is flushed."""
@@ -603,9 +640,7 @@ class Node:
         return Unknown("the leader stepped down before it knew whether the entry is committed")
 
     def _on_config_change(self, config: Config) -> None:
-        # The first entry repeats the membership, and adds only the id of the cluster.
-        previous = msgspec.structs.replace(self._last_config, cluster_id=config.cluster_id)
-        if self.observer and config != previous:
+        if self.observer and config != self._last_config:
             self.observer(
                 "configured", voters=config.voters, outgoing=config.outgoing, learners=config.learners
             )
@@ -640,8 +675,15 @@ class Node:
             self._expire_reads(now_us)
         if self._is_isolated(now_us):
             self.watches.refuse_all(_OUT_OF_CONTACT)
+        if self.core.leader is None:
+            self._log_lost_majority()
         self.core.tick(now_us)
         self._run_turn()
+
+    def _log_lost_majority(self) -> None:
+        if not self._has_logged_loss and self.waits_for() is _RESTORE:
+            self._has_logged_loss = True
+            logs.event(f"waits for {_RESTORE}", level=logging.ERROR)
 
     def _is_isolated(self, now_us: int) -> bool:
         """Whether this node has long been out of date. The timer asks at least once in each election timeout."""

@@ -48,6 +48,15 @@ def contexts(peers: TlsFiles, clients: TlsFiles) -> Contexts:
     )
 
 
+def operator_context(peers: TlsFiles, clients: TlsFiles, authority: str | None) -> ssl.SSLContext | None:
+    """Return the context of an operator's command, which has a server's settings or an authority; None without TLS."""
+    context = contexts(peers, clients).dial_clients
+    if authority is not None:
+        context = context or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        _load_authority(context, Path(authority))
+    return context
+
+
 def reload(current: Contexts, peers: TlsFiles, clients: TlsFiles) -> None:
     """Reload the certificates for new connections."""
     for context, files in (

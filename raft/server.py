@@ -187,10 +187,8 @@ class Server:
             with self._disk_errors():
                 self.node.start()
             self._update_peers(self.node.core.config.addresses)
-            if self.node.core.blank_id:
-                logs.event(
-                    "has no data yet, and counts only once it has founded a cluster or caught up with one"
-                )
+            if awaited := self.node.waits_for():
+                logs.event(f"is blank, and waits for {awaited}")
             stack.callback(self.node.stop, "the server stops")
             await self._listen(stack)
             await self._stopping.wait()

@@ -69,7 +69,7 @@ class Settings:
     data_dir: Path
     cluster: str = "raft"  # a server talks to servers of the same cluster only
     unsafe_no_sync: bool = False  # never sync the disk: to measure what syncing costs
-    join: bool = False  # wait to be made a member, instead of being one from the start
+    join: bool = False  # wait to be made a member, and refuse to found a cluster
     # The names of deliberate defects to run with, for testing the checkers (`raft.bugs`).
     bugs: tuple[str, ...] = ()
     request_timeout_ms: int = 5_000
@@ -162,6 +162,17 @@ def _parse_address(text: str) -> Address:
 
 def load(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Settings:
     """Read the settings from the command line, the environment, and the file that either of them names."""
+    return _build_settings(_values(argv, environment))
+
+
+def load_for_command(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Settings:
+    """Like `load`, for an operator's command. It has no name or directory, so those are placeholders."""
+    values = _values(argv, environment)
+    first_member = next(iter(_strings("member", values.get("member", ()))), "-")
+    return _build_settings({**values, "name": first_member.partition("=")[0] or "-", "data_dir": "."})
+
+
+def _values(argv: Sequence[str], environment: Mapping[str, str]) -> dict[str, Any]:
     flags = {key: value for key, value in vars(_parser().parse_args(argv)).items() if value is not None}
     known = {action.dest for action in _parser()._actions} - {"help"}  # noqa: SLF001 - the one list of names
     from_environment: dict[str, Any] = {
@@ -170,8 +181,7 @@ def load(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Se
         if f"RAFT_{key.upper()}" in environment
     }
     path = flags.get("config") or from_environment.get("config")
-    values = {**(_read_toml(Path(path), known) if path else {}), **from_environment, **flags}
-    return _build_settings(values)
+    return {**(_read_toml(Path(path), known) if path else {}), **from_environment, **flags}
 
 
 # The cap on the options that set a message's size. It is half of the largest frame that a peer accepts, because a
@@ -418,14 +428,20 @@ def _default(name: str) -> Any:
     )
 
 
-class _Parser(argparse.ArgumentParser):
+class Parser(argparse.ArgumentParser):
+    """A parser that raises `SettingsError`."""
+
     def error(self, message: str) -> Any:
         raise SettingsError(message)
 
 
 @functools.cache  # a simulated cluster starts many servers
 def _parser() -> argparse.ArgumentParser:
-    parser = _Parser(prog="python -m splitbrain.raft", description="One server of a Raft key-value store.")
+    parser = Parser(
+        prog="python -m splitbrain.raft",
+        description="One server of a Raft key-value store.",
+        epilog="An operator's commands are found, backup and restore, as in: python -m splitbrain.raft found --help",
+    )
     parser.add_argument("--config", help="TOML file with these settings, spelled with underscores")
     parser.add_argument("--name", help="the name of this server, one of the members")
     parser.add_argument(
@@ -447,7 +463,7 @@ def _parser() -> argparse.ArgumentParser:
         "--join",
         action="store_const",
         const=True,
-        help="start without a vote, and wait to be added as a member",
+        help="wait to be added to an existing cluster, and refuse to found one",
     )
     parser.add_argument("--bug", action="append", help="run with a seeded bug, see `splitbrain bugs`")
     parser.add_argument("--request-timeout-ms", help="time limit of a request")

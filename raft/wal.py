@@ -5,8 +5,9 @@ The *records* (`raft.core.records`) are changes to a node's entries, its snapsho
 
 Theory of operation
     All records that wait for the same sync form one frame: length, checksum, records. A frame is written only after the
-    previous one is durable, so recovery can tell two cases apart. A broken last frame is a torn write: none of it was
-    acknowledged, and it is truncated. A broken frame before an intact one was once durable: the disk has lost
+    previous one is durable. After each sync, and before the acknowledgement, an empty frame follows: the *seal*. It is
+    not synced. So recovery can tell two cases apart. A broken last frame is a torn write: none of it was acknowledged,
+    and it is truncated. A broken frame before an intact one, even a seal, was once durable: the disk has lost
     acknowledged data, and the node refuses to start (see "Protocol-Aware Recovery", FAST 2018).
 
     The log is a sequence of segments, `wal-<number>`; a new one starts when the last is full. A snapshot is written to
@@ -66,7 +67,10 @@ _SEGMENT_NAME = re.compile("wal-[0-9a-f]{16}")
 _SNAPSHOT_NAME = re.compile("snapshot-[0-9a-f]{16}-[0-9a-f]{16}")
 _UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _SNAPSHOT_FRAME_BYTES = 1 << 20
-REMEDY = "If other members have the data, start this server with an empty directory; if not, restore a backup"
+REMEDY = (
+    "If a majority of the voters has the data, start this server with an empty directory; if not, use "
+    "`python -m splitbrain.raft restore`"
+)
 
 
 class CorruptLog(Exception):
@@ -118,13 +122,25 @@ class _SnapshotMark(msgspec.Struct, frozen=True, array_like=True, tag=5):
 _Stored = SaveHardState | TruncateFrom | SaveEntries | _SnapshotMark
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[_Stored]).decode
+_SEAL = frame(_encode([]))
 
 
 class Wal:
-    """The log of one node. `load` first; then `commit` records, one batch at a time."""
+    """The log of one node. `load` first; then `commit` records, one batch at a time.
 
-    def __init__(self, disk: Disk, *, segment_bytes: int = 16 << 20, room_bytes: int = 256 << 10) -> None:
+    With `salvages`, `load` discards the last segment from any damage on, although that may have been acknowledged.
+    """
+
+    def __init__(
+        self,
+        disk: Disk,
+        *,
+        segment_bytes: int = 16 << 20,
+        room_bytes: int = 256 << 10,
+        salvages: bool = False,
+    ) -> None:
         self.disk = disk
+        self._salvages = salvages
         self.segment_bytes = segment_bytes
         self.room_bytes = room_bytes  # preallocated at a time
         self._hard_state = HardState()
@@ -134,6 +150,7 @@ class Wal:
         self._segment = 0  # the number of the segment that is being written
         self._segment_used = 0  # the length of its data
         self._segment_reserved = 0  # its preallocated length, or 0
+        self._is_sealed = False  # it ends with a seal
 
     # -- reading -----------------------------------------------------------------------------------
 
@@ -155,6 +172,8 @@ class Wal:
             list(saved.entries),
             saved.snapshot,
         )
+        if records and not self._is_sealed:  # the node may now acknowledge its last frame
+            self._seal()
         return saved
 
     def _segments(self) -> list[int]:
@@ -197,11 +216,15 @@ class Wal:
         name = _segment_name(number)
         data = self.disk.read(name)
         self._segment, self._segment_used, self._segment_reserved = number, len(data), 0
+        self._is_sealed = False
         records: list[Record] = []
         # Both magic strings have the same length. Offset 0 means that the magic string itself is torn or damaged.
         offset = len(_SEGMENT_MAGIC) if data.startswith((_SEGMENT_MAGIC, _CHECKPOINT_MAGIC)) else 0
         while offset and offset < len(data):
             framed = unframe(data, offset)  # the body, and the offset of the next frame
+            if framed is None and not self._is_sealed:
+                # A seal is synced only with the next frame, so a power loss may keep that frame without it.
+                framed = unframe(data, offset + len(_SEAL))
             if framed is None:
                 break
             try:
@@ -211,6 +234,7 @@ class Wal:
                     f"{name} has an unreadable record at byte {offset} ({error}). {REMEDY}"
                 ) from None
             records += map(self._unstore, stored)
+            self._is_sealed = not stored
             offset = framed[1]
         if offset < len(data) or not offset:
             self._cut_tail(name, data, offset, last=last)
@@ -225,11 +249,11 @@ class Wal:
         if not last or (data.startswith(_CHECKPOINT_MAGIC) and offset == len(_CHECKPOINT_MAGIC)):
             torn = False  # a checkpoint was durable before anything it replaces was removed
         else:
-            torn = _intact_frame_after(data, offset) is None
+            torn = self._salvages or _intact_frame_after(data, offset) is None
         if not torn:
             raise CorruptLog(f"{name} is damaged at byte {offset}, in what was durable. {REMEDY}")
         if (size := len(data.rstrip(b"\0")) - offset) > 0:  # zeros alone are preallocated room
-            _log_discarded("a torn or damaged last record", name, offset, size)
+            _log_discarded("a torn or damaged end", name, offset, size)
         self.disk.truncate(name, offset)
         if offset == 0:
             self.disk.append(name, _SEGMENT_MAGIC)
@@ -269,14 +293,22 @@ class Wal:
         self._remember(records)
         data = frame(_encode(records))
         name = _segment_name(self._segment)
-        if self._segment_used + len(data) > self._segment_reserved:
+        if self._segment_used + len(data) + len(_SEAL) > self._segment_reserved:
             room = self._segment_used + len(data) + self.room_bytes
             self._segment_reserved = room if self.disk.reserve(name, room) else 0
         self.disk.append(name, data)
         self.disk.sync(name)
         self._segment_used += len(data)
+        self._is_sealed = False
         if self._segment_used >= self.segment_bytes:
-            self._begin_segment(self._segment + 1, b"")
+            self._begin_segment(self._segment + 1, b"")  # which shows as well that the frame was durable
+        else:
+            self._seal()
+
+    def _seal(self) -> None:
+        self.disk.append(_segment_name(self._segment), _SEAL)
+        self._segment_used += len(_SEAL)
+        self._is_sealed = True
 
     def _remember(self, records: Sequence[Record]) -> None:
         """Apply records to the in-memory copy of the state, from which the next checkpoint is written."""
@@ -328,9 +360,11 @@ class Wal:
 
     def _begin_segment(self, number: int, body: bytes) -> None:
         """Create a durable segment. A non-empty `body` becomes its checkpoint."""
-        # Recovery treats trailing zeros as damage in every segment but the last.
-        if self._segment_reserved > self._segment_used:
+        # Recovery treats trailing zeros or a torn seal as damage in every segment but the last.
+        has_room = self._segment_reserved > self._segment_used
+        if has_room:
             self.disk.truncate(_segment_name(self._segment), self._segment_used)
+        if has_room or self._is_sealed:
             self.disk.sync(_segment_name(self._segment))
         name = _segment_name(number)
         data = _CHECKPOINT_MAGIC + frame(body) if body else _SEGMENT_MAGIC
@@ -338,6 +372,7 @@ class Wal:
         self.disk.sync(name)
         self.disk.sync_names()
         self._segment, self._segment_used, self._segment_reserved = number, len(data), 0
+        self._is_sealed = False
 
     def _remove_older(self, snapshot_name: str) -> None:
         """Remove the files that the newest checkpoint replaces, oldest first, so that a crash leaves no gap."""

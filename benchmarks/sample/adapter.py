@@ -7,9 +7,12 @@ import random
 import time
 from http import HTTPStatus
 
+import msgspec
+
 import splitbrain
 from splitbrain.adapters import client_state, time_left_s
 from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
+from splitbrain.raft.founding import FoundBody, MemberStatus, pending_founding
 
 #: This adapter cannot trigger these. Nor can it trigger a bug that needs a change of membership, or one that breaks
 #: only leases, watches or transactions.
@@ -100,6 +103,16 @@ class Store(splitbrain.System):
             f"--pre-vote={str(self.pre_vote).lower()}",
             *([f"--bug={self.bug}"] if self.bug else []),
         ]
+
+    def form(self, node):
+        """Do what `python -m splitbrain.raft found` does, without the time to start it."""
+        servers = {name: Http(address, PORT, 1.0) for name, address in node.nodes.items()}
+        statuses = [msgspec.convert(http.ask("GET", "/status"), MemberStatus) for http in servers.values()]
+        if pending := pending_founding(statuses):
+            for name in pending.names:
+                servers[name].ask("POST", "/found", msgspec.to_builtins(FoundBody(pending.first_config)))
+        for http in servers.values():
+            http.close()
 
     def _get(self, node, path):
         http = Http(node.address, PORT, self.status_timeout_s)

@@ -21,7 +21,6 @@ from splitbrain.checkers.history import (
     refusal,
     step_name,
 )
-from splitbrain.checkers.history.assumptions import assume_option
 from splitbrain.checkers.history.calls import FORM_CAVEAT, calls_of
 from splitbrain.checkers.history.initial_rows import InitialRows, with_rows_written
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, as_scans
@@ -59,10 +58,7 @@ if TYPE_CHECKING:
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
-_BY_KEY_NOTE = (
-    "scans are not declared atomic, so their keys were checked one by one; if a scan is a snapshot, give "
-    + assume_option(ATOMIC)
-)
+_BY_KEY_NOTE = "a scan is declared to be no snapshot, so its keys were checked one by one"
 _CHECKERS_OF_REVISIONS = frozenset({REVISIONS, "watch", etcd.CHECKER})
 #: How much is worked out beyond the verdict: nothing, a counterexample, or also names of anomalies and advice.
 Detail = Literal["verdict", "counterexample", "all"]

@@ -29,5 +29,6 @@ from splitbrain.raft.core.roles import PreCandidate as PreCandidate
 from splitbrain.raft.core.types import Config as Config
 from splitbrain.raft.core.types import Entry as Entry
 from splitbrain.raft.core.types import EntryKind as EntryKind
+from splitbrain.raft.core.types import FirstConfig as FirstConfig
 from splitbrain.raft.core.types import HardState as HardState
 from splitbrain.raft.core.types import Snapshot as Snapshot

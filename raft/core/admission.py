@@ -1,4 +1,4 @@
-"""Nodes that start with an empty disk: the founders of a cluster, new members, and members that have lost their data.
+"""Nodes that may have forgotten something: new members, and members that have lost their data.
 
 A node cannot tell which of these it is. Here b must not help to elect c, or the entry is lost:
 
@@ -7,23 +7,23 @@ A node cannot tell which of these it is. Here b must not help to elect c, or the
     c   [ ]   was down while a and b committed x
 
 So a node that starts with an empty disk is *blank*. It draws a `blank_id`, saves it with its term, and puts it into its
-votes and acknowledgements.
+votes and acknowledgements. It knows no members, so it starts no election (but see `raft.core.founding`).
 
 Rules of this module
-    1. Blank voters count towards no majority, and confirm no read. They count only if all voters agree, because then
-       every disk that has survived has a say. So two voters recover from the loss of one disk.
+    1. Blank voters count towards no majority, and confirm no read. They count only if all voters agree, and they are no
+       majority themselves: each majority then has a disk that has survived. So two voters recover from the loss of one.
     2. When a leader first sees an id, it appends an entry. It *admits* the node once that entry is committed and the
        node has it. The node then has every entry that it may have acknowledged before. A vote that it has forgotten is
        harmless too: the candidate's log lacks the new entry, so no majority will elect it.
-    3. The exception is the first election. A candidate with an empty log wins by a majority of blank votes, once every
-       voter has replied or its election has timed out, unless a reply shows a log. Those voters count in its term.
-    4. The first entry holds the first membership, and an id of the cluster. A node ignores leaders and candidates of
-       another cluster, whose entries could match its own by index and term.
-
-A majority of empty disks is thus a new cluster if it can reach no other voter. No protocol can tell these cases apart.
+    3. If a majority is blank, acknowledged entries may be gone. No node leads then; an operator must restore.
+    4. A node that lacks what it has acknowledged to its leader becomes blank. A late rejection looks the same to the
+       leader, so the leader only states its doubt, and the node decides.
+    5. A node ignores leaders and candidates of another cluster, whose entries could match its own by index and term.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable, Collection
 
 from splitbrain.raft.core.base import Base
 from splitbrain.raft.core.messages import (
@@ -34,8 +34,14 @@ from splitbrain.raft.core.messages import (
     Message,
     RequestVote,
 )
+from splitbrain.raft.core.quorum import majority
 from splitbrain.raft.core.roles import Candidate, Leader, PendingAdmission
 from splitbrain.raft.core.types import EntryKind, Index, NodeId
+
+
+def draw_blank_id(random: Callable[[], float]) -> int:
+    """Return a new `blank_id`, given a source of numbers in [0, 1)."""
+    return 1 + int(random() * (1 << 48))
 
 
 class Admission(Base):
@@ -44,7 +50,7 @@ class Admission(Base):
     __slots__ = ()
 
     def is_foreign(self, message: Message) -> bool:
-        """Whether a message comes from another cluster, so that it must not be passed to `step` (rule 4)."""
+        """Whether a message comes from another cluster, so that it must not be passed to `step` (rule 5)."""
         if type(message) is AppendEntries or type(message) is RequestVote:
             cluster_id = message.cluster_id
         elif type(message) is InstallSnapshot:
@@ -52,25 +58,39 @@ class Admission(Base):
         else:
             return False
         own_id = self.config.cluster_id
-        if cluster_id == own_id or not cluster_id or not own_id:
+        if not own_id:
+            self.heard_cluster_id = cluster_id
+        return cluster_id != own_id and bool(cluster_id and own_id)
+
+    def _is_majority_blank(self, blank: Collection[NodeId]) -> bool:
+        """Whether these nodes are a majority of the voters, or in a joint configuration of the old ones (rule 3)."""
+        for voters in (self.voters, self.config.outgoing):
+            if sum(name in blank for name in voters) >= majority(len(voters)):
+                return True
+        return False
+
+    def sees_blank_majority(self, now_us: int) -> bool:
+        """Whether a majority has replied as blank to this node's latest candidacy."""
+        if self.leader is not None or self._blank_majority_us is None:
             return False
-        # The first entry of a blank node may still be replaced, unless it is known to be committed.
-        return not self.blank_id or self.commit_index > 0
+        return now_us - self._blank_majority_us <= 2 * self.options.election_timeout_us_max
 
     def _all_voters(self) -> set[NodeId]:
         return {*self.voters, *self.config.outgoing}
 
     # -- candidate ---------------------------------------------------------------------------------
 
+    def _note_blank_voter(self, role: Candidate, name: NodeId) -> None:
+        if name not in role.blank:
+            role.blank.append(name)
+        if self._is_majority_blank(role.blank):
+            self._blank_majority_us = self.now_us
+
     def _counted_votes(self, role: Candidate) -> list[NodeId]:
-        """Return the granted votes that count towards a majority (rules 1 and 3)."""
-        if self._all_voters() <= set(role.granted):
+        """Return the granted votes that count towards a majority (rule 1)."""
+        if self._all_voters() <= set(role.granted) and not self._is_majority_blank(role.blank):
             return role.granted
-        has_all_replies = self._all_voters() <= {*role.granted, *role.refused}
-        has_waited = has_all_replies or self.now_us >= self.election_us
-        if has_waited and not self.log.last_index and not role.has_met_log:
-            return role.granted
-        return [name for name in role.granted if name not in role.blank_ids]
+        return [name for name in role.granted if name not in role.blank]
 
     # -- leader ------------------------------------------------------------------------------------
 
@@ -80,7 +100,8 @@ class Admission(Base):
         if reply.blank_id == (admission.blank_id if admission else 0):
             return
         # Replies may be reordered, so what was acknowledged under one id must not count under another.
-        role.progress[reply.src].match_index = 0
+        progress = role.progress[reply.src]
+        progress.match_index = progress.doubted_index = 0
         if reply.blank_id:
             index = self._append_own(EntryKind.NOOP, b"")
             role.admissions[reply.src] = PendingAdmission(reply.blank_id, index)
@@ -89,12 +110,12 @@ class Admission(Base):
 
     def _quorum_index_with_blank_nodes(self, role: Leader) -> Index:
         """Return the highest index that a majority holds without the blank voters, or that all voters hold (rule 1)."""
-        uncounted = [
-            role.progress[name] for name, admission in role.admissions.items() if not admission.is_founder
-        ]
+        uncounted = [role.progress[name] for name in role.admissions]
         by_majority = self._reached(
             role, lambda progress: 0 if progress in uncounted else progress.match_index
         )
+        if self._is_majority_blank(role.admissions):
+            return by_majority
         return max(by_majority, min(role.progress[name].match_index for name in self._all_voters()))
 
     def _send_admissions(self, role: Leader) -> None:
@@ -106,6 +127,16 @@ class Admission(Base):
                 self._send(Admit(self.name, name, self.term, admission.blank_id))
 
     # -- the blank node ----------------------------------------------------------------------------
+
+    def _answer_doubt(self, append: AppendEntries) -> None:
+        """Become blank if the log lacks entries that this node has acknowledged in this term (rule 4)."""
+        acknowledged = (
+            entry for entry in append.entries if self.log.offset < entry.index <= append.doubted_index
+        )
+        has_other_entries = any(self.log.term(entry.index) != entry.term for entry in acknowledged)
+        if not self.blank_id and (self.log.last_index < append.doubted_index or has_other_entries):
+            self.blank_id = draw_blank_id(self.random)
+            self._unsaved_hard_state = True
 
     def _on_admit(self, message: Admit) -> None:
         if message.blank_id == self.blank_id:

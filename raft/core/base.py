@@ -43,6 +43,7 @@ class Base:
     """One server's state and the few ways to change it."""
 
     __slots__ = (
+        "_blank_majority_us",
         "_committed_out",
         "_configs",
         "_held",
@@ -59,6 +60,7 @@ class Base:
         "commit_index",
         "config",
         "election_us",
+        "heard_cluster_id",
         "heard_us",
         "heartbeat_us",
         "leader",
@@ -107,7 +109,10 @@ class Base:
         self.role: Role = Follower()
         self.leader: NodeId | None = None
 
-        # `members` count only until the log has a configuration, which the first leader appends.
+        self.heard_cluster_id = 0  # of the last leader or candidate, while this node has no ID of its own
+        self._blank_majority_us: int | None = None  # when a majority last replied to it as blank
+
+        # `members` count only until the log has a configuration.
         first = saved.snapshot.config if saved.snapshot else Config(tuple(sorted(members)))
         self._configs: list[tuple[Index, Config]] = [(covered, first)]  # by index; the last is active
         self._note_configs(saved.entries)

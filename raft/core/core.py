@@ -16,7 +16,7 @@ Sections of the Raft paper ("thesis" is Ongaro's dissertation), and their module
     6           membership              membership, and `base` for what every server does
     7           compaction              snapshots
     8           reads (thesis 6.4)      reads
-    (none)      empty and lost disks    admission
+    (none)      empty and lost disks    admission, founding
 
 Each rule that is easy to get wrong is a small method with one decision (`_may_grant`, `_up_to_date`, `_may_commit`,
 ...). That keeps the code readable, and lets `raft.bugs` seed a known bug by overriding one method.
@@ -32,7 +32,7 @@ A single node elects itself and commits alone:
 >>> ready.records
 [SaveHardState(term=1, voted_for='a', blank_id=0)]
 >>> ready.held
-[VoteReply(src='a', dst='a', term=1, granted=True, pre=False, blank_id=0, has_log=False)]
+[VoteReply(src='a', dst='a', term=1, granted=True, pre=False, blank_id=0)]
 >>> core.step(ready.held[0], 151_000)  # the vote is durable
 >>> core.role.name, core.propose(b"x", 151_000)
 ('leader', 2)
@@ -46,6 +46,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from splitbrain.raft.core.elections import Elections
+from splitbrain.raft.core.founding import Founding
 from splitbrain.raft.core.membership import Membership
 from splitbrain.raft.core.messages import (
     Admit,
@@ -67,10 +68,10 @@ from splitbrain.raft.core.roles import Candidate, Follower, Leader
 from splitbrain.raft.core.types import Entry, EntryKind, Index, NodeId
 
 
-class Core(Membership, Elections, Reads):
+class Core(Membership, Founding, Elections, Reads):
     """One server of a Raft cluster.
 
-    The constructor takes the node's name, the initial voters (none for a node that joins a running cluster), the saved
+    The constructor takes the node's name, the initial voters (none for a blank node, or one that joins), the saved
     state (None for a new node), and by keyword `random` (numbers in [0, 1)), `now_us` and `options`.
     """
 
@@ -148,11 +149,11 @@ class Core(Membership, Elections, Reads):
             self._request_votes()
 
     def _on_heartbeat_timeout(self, role: Leader) -> None:
-        """Step down if no majority answers any more (CheckQuorum); otherwise send heartbeats.
+        """Step down if no majority answers any more (CheckQuorum), or if one is blank; otherwise send heartbeats.
 
         The heartbeats also start a *round*, which confirms the node's leadership for the waiting reads.
         """
-        if self._lost_contact(role):
+        if self._lost_contact(role) or (role.admissions and self._is_majority_blank(role.admissions)):
             self._become_follower(self.term, None)
             return
         self._do_chores(role)

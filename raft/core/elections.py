@@ -27,8 +27,6 @@ class Elections(Admission):
         if not self._may_campaign():
             self.leader = None
             self._reset_election_timer()
-        elif isinstance(self.role, Candidate) and self.role.blank_ids and self._election_won(self.role):
-            self._win(self.role)  # the first election, which has waited in vain for the remaining voters
         elif self._asks_first():
             self._start_pre_vote()
         else:
@@ -65,13 +63,12 @@ class Elections(Admission):
         self.heartbeat_us = self.now_us + self.options.heartbeat_us
         term = self.term + 1 if role.pre else self.term
         last_index, last_term = self.log.last_index, self.log.last_term
-        is_pair = len(self._all_voters()) == 2
         for peer in self.peers:
             if peer not in role.granted and peer not in role.refused:
                 self._send(
                     RequestVote(
                         self.name, peer, term, last_index, last_term, role.pre, role.transfer,
-                        self.options.priority, self.config.cluster_id, is_pair,
+                        self.options.priority, self.config.cluster_id,
                     )
                 )  # fmt: skip
 
@@ -79,16 +76,14 @@ class Elections(Admission):
         role = self.role
         if not isinstance(role, Candidate) or not self._answers(role, reply):
             return
+        if reply.blank_id:
+            self._note_blank_voter(role, reply.src)
         if reply.granted:
             self._count_vote(role, reply.src)
-            if reply.blank_id:
-                role.blank_ids[reply.src] = reply.blank_id
+            if self._election_won(role):
+                self._win(role)
         elif reply.src not in role.refused:
             role.refused.append(reply.src)
-        role.has_met_log |= reply.has_log
-        # In the first election, a rejection may be the last reply that the candidate waits for.
-        if (reply.granted or role.blank_ids) and self._election_won(role):
-            self._win(role)
 
     def _win(self, role: Candidate) -> None:
         if role.pre:
@@ -115,10 +110,10 @@ class Elections(Admission):
     # -- voter -------------------------------------------------------------------------------------
 
     def _on_request_vote(self, request: RequestVote) -> None:
-        if not self.config.members and not (request.is_pair and request.last_index):
+        if not self.config.members and not (self.blank_id and request.last_index):
             # A node that waits to join has no configuration or log by which to judge a candidate. If it replaces a
-            # former member, its vote would count for candidates that have not heard of the change. One of two
-            # voters has heard of every change, and needs this vote if its partner has lost its disk.
+            # former member, its vote would count for candidates that have not heard of the change. A blank vote is
+            # safe, since it counts only together with those of all other voters.
             self._send_vote(request.src, self.term, granted=False, pre=request.pre)
             return
         if request.pre:
@@ -138,8 +133,7 @@ class Elections(Admission):
         self._send_vote(request.src, self.term, granted=granted, pre=False)
 
     def _send_vote(self, candidate: NodeId, term: Term, *, granted: bool, pre: bool) -> None:
-        has_log = self.log.last_index > 0
-        self._send(VoteReply(self.name, candidate, term, granted, pre, self.blank_id, has_log))
+        self._send(VoteReply(self.name, candidate, term, granted, pre, self.blank_id))
 
     def _may_grant(self, request: RequestVote) -> bool:
         """Whether to grant a vote: one per term, first come first served, and only for an up-to-date log.

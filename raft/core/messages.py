@@ -28,7 +28,6 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False)
     transfer: bool = False  # the leader asked for this election (thesis 3.10)
     priority: int = 0  # the candidate's; a voter with the same log and a higher priority rejects it
     cluster_id: int = 0
-    is_pair: bool = False  # the candidate is one of two voters, so no majority has ever decided without it
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -40,7 +39,6 @@ class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     granted: bool
     pre: bool = False
     blank_id: int = 0  # the voter's (`raft.core.admission`)
-    has_log: bool = False  # the voter has entries, so the cluster is not new
 
 
 class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
@@ -58,6 +56,9 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=Fals
     read_seq: int
     entries: tuple[Entry, ...]
     cluster_id: int = 0
+    doubted_index: Index = (
+        0  # the follower has acknowledged it, and now seems to lack it (`raft.core.admission`)
+    )
 
 
 class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):

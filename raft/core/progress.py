@@ -32,6 +32,7 @@ class Progress:
         "_inflight",
         "_inflight_bytes",
         "_inflight_max",
+        "doubted_index",
         "heard_us",
         "is_recovering",
         "match_index",
@@ -46,6 +47,8 @@ class Progress:
 
     def __init__(self, next_index: Index, now_us: int = 0) -> None:
         self.match_index: Index = 0
+        # What `match_index` was before it fell, until it is back there; else 0 (`raft.core.admission`).
+        self.doubted_index: Index = 0
         self.next_index: Index = next_index
         self.probing = True
         self.probe_sent = False
@@ -115,6 +118,8 @@ class Progress:
         if not is_news:
             return False
         self.match_index = index
+        if index >= self.doubted_index:
+            self.doubted_index = 0
         # Widen the window by one message, up to `WINDOW_MAX`.
         self._inflight_max += self._inflight_max < WINDOW_MAX
         return True
@@ -132,7 +137,9 @@ class Progress:
         if self._inflight:
             self._inflight_max = max(WINDOW_MIN, len(self._inflight) // 2)
         self.next_index = max(1, min(prev_index, try_index + 1))
-        self.match_index = min(self.match_index, self.next_index - 1)
+        if self.next_index <= self.match_index:
+            self.doubted_index = max(self.doubted_index, self.match_index)
+            self.match_index = self.next_index - 1
         self.probe_again()
         return True
 

@@ -13,12 +13,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from operator import attrgetter
 
-import msgspec
-
 from splitbrain.raft.core.admission import Admission
 from splitbrain.raft.core.messages import AppendEntries, AppendReply, InstallSnapshot
 from splitbrain.raft.core.progress import Progress
-from splitbrain.raft.core.roles import Candidate, Follower, Leader, PendingAdmission
+from splitbrain.raft.core.roles import Follower, Leader
 from splitbrain.raft.core.types import Entry, EntryKind, Index, NodeId
 
 _match_index = attrgetter("match_index")
@@ -36,22 +34,10 @@ class Replication(Admission):
         """Reinitialize `next_index` and `match_index`, and open the term with an entry."""
         next_index = self.log.last_index + 1
         members = (self.name, *self.peers)
-        blank_ids = self.role.blank_ids if isinstance(self.role, Candidate) else {}
         self.role = Leader({member: Progress(next_index, self.now_us) for member in members})
         self.leader = self.name
-        if self.blank_id and not self.log.last_index:
-            self._found_cluster(self.role, blank_ids)
-        else:
-            self._open_term()
+        self._open_term()
         self._send_heartbeats()
-
-    def _found_cluster(self, role: Leader, blank_ids: dict[NodeId, int]) -> None:
-        """Open the first term with the first membership, and let the blank nodes that have voted for it count."""
-        first = msgspec.structs.replace(self.config, cluster_id=self.blank_id)
-        index = self._append_own(EntryKind.CONFIG, msgspec.json.encode(first))
-        for name in self.peers:
-            if name in blank_ids:
-                role.admissions[name] = PendingAdmission(blank_ids[name], index, is_founder=True)
 
     def _open_term(self) -> None:
         """Append a no-op, because older entries and reads wait for a commit in this term (sections 5.4.2 and 8)."""
@@ -102,7 +88,7 @@ class Replication(Admission):
         self._send(
             AppendEntries(
                 self.name, peer, self.term, prev_index, prev_term, self.commit_index, role.read_seq, entries,
-                self.config.cluster_id,
+                self.config.cluster_id, progress.doubted_index,
             )
         )  # fmt: skip
         progress.sent(prev_index + len(entries), size)
@@ -176,6 +162,8 @@ class Replication(Admission):
 
     def _on_append_entries(self, append: AppendEntries) -> None:
         self._hear_leader(append)
+        if append.doubted_index:
+            self._answer_doubt(append)
         if append.prev_index < self.log.offset:
             # Compacted entries are committed, and committed entries are the same on all nodes.
             self._reply(append, ok=True, index=self.commit_index)

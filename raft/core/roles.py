@@ -35,7 +35,6 @@ class PendingAdmission(NamedTuple):
 
     blank_id: int
     entry_index: Index
-    is_founder: bool = False  # it has elected this leader in the first election, and counts already
 
 
 @dataclass(slots=True)
@@ -60,8 +59,7 @@ class Candidate:
     granted: list[NodeId] = field(default_factory=list)
     refused: list[NodeId] = field(default_factory=list)
     transfer: bool = False  # the leader has asked for this election, to hand over its leadership
-    blank_ids: dict[NodeId, int] = field(default_factory=dict)  # of the blank nodes in `granted`
-    has_met_log: bool = False  # a node that has entries has replied
+    blank: list[NodeId] = field(default_factory=list)  # the nodes that have replied with a `blank_id`
 
 
 @dataclass(slots=True)

@@ -2,7 +2,8 @@
 
 Rules of this module
     1. Every value is frozen, and holds no reference to a running object.
-    2. Indexes start at 1 and terms at 1; 0 means "before the first" for both (Figure 2).
+    2. Indexes start at 1 and terms at 1; 0 means "before the first" for both (Figure 2). What a
+       cluster is founded with has term 0, since no leader has written it.
     3. A command's `data` is opaque to the protocol. Only the `data` of a CONFIG entry is decoded, as a `Config`.
 """
 
@@ -41,7 +42,7 @@ class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
     While `outgoing` is not empty, the configuration is joint: elections and commitment need a majority of `voters` and
     one of `outgoing`. Learners receive the log, but count towards no majority. `addresses` is opaque to the core.
     `goal` is a requested membership that waits until its voters have the log (`raft.core.membership`).
-    `cluster_id` is drawn by the first leader (`raft.core.admission`); it is 0 before that, and in older data.
+    `cluster_id` is given at the founding (`raft.core.founding`); it is 0 in older data.
     """
 
     voters: tuple[NodeId, ...] = ()
@@ -55,6 +56,18 @@ class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def members(self) -> tuple[NodeId, ...]:
         """All voters, outgoing voters and learners, sorted."""
         return tuple(sorted({*self.voters, *self.outgoing, *self.learners}))
+
+
+class FirstConfig(Config, frozen=True, array_like=True, gc=False):
+    """The configuration with which a cluster is founded. A reader that expects a `Config` ignores the further fields.
+
+    Attributes:
+        blank_ids: those that the voters had, in their order.
+        data_sha256: of the state machine's first snapshot; "" if the cluster starts empty.
+    """
+
+    blank_ids: tuple[int, ...] = ()
+    data_sha256: str = ""
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -71,4 +84,4 @@ class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     term: Term = 0
     voted_for: NodeId | None = None
-    blank_id: int = 0  # from a start with an empty disk until the node is admitted (`raft.core.admission`)
+    blank_id: int = 0  # from a loss of data until the node is admitted (`raft.core.admission`)

@@ -8,7 +8,7 @@ import subprocess
 from splitbrain.harness.addons.compose.project import compose_command
 
 SERVER = """#!{python}
-import argparse, os, sys
+import argparse, os, subprocess, sys
 
 parser = argparse.ArgumentParser()
 parser.add_argument("--listen")
@@ -18,8 +18,11 @@ args = parser.parse_args()
 members = [f"--member=n{{i}}={{peer}}:7000,{{peer}}:7878" for i, peer in enumerate(args.peer)]
 name = f"n{{args.peer.index(args.listen.partition(':')[0])}}"
 command = ["-m", "splitbrain.raft", "--name", name, "--data-dir", f"{{args.data}}/raft", *members]
+if name == "n0" and not os.path.exists(f"{{args.data}}/raft"):  # mydb forms its cluster by itself
+    subprocess.Popen([sys.executable, "-m", "splitbrain.raft", "found", "--wait-s=120", *members])
 os.execv(sys.executable, [sys.executable, *command])
 """
+FOUND = "python3 -m splitbrain.raft found --wait-s=120 & "
 DRIVER = """
 import http.client, json, types
 
@@ -70,7 +73,11 @@ def compose_file(prefix=None):
             "init": True,
             "hostname": name,
             "environment": {"RAFT_DATA_DIR": "/data", "RAFT_MEMBER": members},
-            "command": f"python3 -m splitbrain.raft --name {name}",
+            "command": [
+                "sh",
+                "-c",
+                f"{FOUND if name == SERVICES[0] else ''}exec python3 -m splitbrain.raft --name {name}",
+            ],
         }
         | ({"container_name": f"{prefix}-{name}-1"} if prefix else {})
         for name in SERVICES

@@ -1,7 +1,10 @@
 """The reference Raft server behind an ordinary adapter, as a user would write one."""
 
+import msgspec
+
 import splitbrain
 from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
+from splitbrain.raft.founding import FoundBody, MemberStatus, pending_founding
 
 
 class Raft(splitbrain.System):
@@ -19,6 +22,16 @@ class Raft(splitbrain.System):
             *members,
             *([f"--bug={self.bug}"] if self.bug else []),
         ]
+
+    def form(self, node):
+        """Do what `python -m splitbrain.raft found` does, without the time to start it."""
+        servers = {name: Http(address, self.port, 1.0) for name, address in node.nodes.items()}
+        statuses = [msgspec.convert(http.ask("GET", "/status"), MemberStatus) for http in servers.values()]
+        if pending := pending_founding(statuses):
+            for name in pending.names:
+                servers[name].ask("POST", "/found", msgspec.to_builtins(FoundBody(pending.first_config)))
+        for http in servers.values():
+            http.close()
 
     def leads(self, node):
         status = self.connect(node, self.status_timeout_s).ask("GET", "/status")

@@ -17,6 +17,7 @@ from typing import Any
 
 from splitbrain.raft.core import (
     Core,
+    FirstConfig,
     Leader,
     Message,
     Options,
@@ -86,12 +87,14 @@ class Cores:
 
     def start(self, name: str) -> None:
         """Start a node from its disk. If it is running, it first crashes and loses what it has not synced."""
-        members = self._voters if name in self._voters else ""
+        saved = replay(self.disks[name])
+        is_empty = saved.hard_state.blank_id and not (saved.entries or saved.snapshot)
+        members = self._voters if name in self._voters and not is_empty else ""
         options = replace(self._options, **self._own_options.get(name, {}))
         core = self._core_class(
             name,
             members,
-            replay(self.disks[name]),
+            saved,
             random=self._random.random,
             now_us=self.now_us,
             options=options,
@@ -126,6 +129,14 @@ class Cores:
         self.held.clear()
 
     # -- requests ----------------------------------------------------------------------------------
+
+    def found(self, name: str, first: FirstConfig, data: bytes = b"") -> str | None:
+        """Give a node the first configuration, and return the reason if it refuses."""
+        refusal = self[name].refuses_founding(first)
+        if refusal is None:
+            self[name].found(first, data)
+            self._turn(name)
+        return refusal
 
     def write(self, name: str, data: bytes = b"x") -> int | None:
         """Propose a command, and return its index."""

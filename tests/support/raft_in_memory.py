@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, cast
 
+from splitbrain.raft.founding import first_config_of
 from splitbrain.raft.http import HttpFront
 from splitbrain.raft.server import Server
 from splitbrain.raft.settings import load
@@ -163,7 +164,9 @@ async def serving(disk: MemoryDisk | None = None) -> AsyncIterator[MemoryServer]
     server = MemoryServer(_SETTINGS, disk=disk or MemoryDisk(), worker=_InlineWorker)
     task = asyncio.create_task(server.run())
     try:
-        while not task.done() and not _is_ready(server):  # noqa: ASYNC110 - the node has no event to wait for
+        while not task.done() and not _is_ready(server):
+            if server.front is not None and server.node.core.blank_id:
+                server.node.found(first_config_of({"n1": server.node.core.blank_id}))
             await asyncio.sleep(0)
         if task.done():
             task.result()

@@ -97,6 +97,17 @@ class Processes:
                 [*self.launcher, *command, *members, *self.flags, *flags], stdout=log, stderr=log
             )
 
+    def command(self, *words: object) -> subprocess.CompletedProcess[str]:
+        """Runs an operator's command, with the flags of the servers."""
+        members = [f"--member={member}" for member in self.members]
+        argv = [sys.executable, "-m", "splitbrain.raft", *map(str, words), *members, *self.flags]
+        return subprocess.run(argv, capture_output=True, text=True, check=False)
+
+    def found(self, *flags: str) -> None:
+        """Founds the cluster of the running servers."""
+        done = self.command("found", *flags)
+        assert done.returncode == 0, done.stderr
+
     def kill(self, name: str) -> None:
         """SIGKILL."""
         process = self.running.pop(name)
@@ -166,13 +177,16 @@ def running(
     *flags: str,
     tls: ssl.SSLContext | None = None,
     launcher: Sequence[str] = (),
+    founds: bool = True,
 ) -> Iterator[Processes]:
-    """A cluster that is gone afterwards."""
+    """A cluster that is gone afterwards. Servers of 0.13.0 and earlier need no founding."""
     cluster = Processes(directory, size, flags, tls)
     cluster.launcher = launcher
     try:
         for name in cluster.names:
             cluster.start(name)
+        if founds:
+            cluster.found()
         yield cluster
     finally:
         for process in cluster.running.values():

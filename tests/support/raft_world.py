@@ -26,6 +26,7 @@ from splitbrain.raft.api import (
     Response,
 )
 from splitbrain.raft.core import Message, Options, Record, Saved, replay
+from splitbrain.raft.founding import MemberStatus, first_config_of, pending_founding
 from splitbrain.raft.node import DEFAULTS, Node
 
 
@@ -146,6 +147,38 @@ class World:
         self._paused: dict[str | None, list[_Call]] = {}
         for name in self.names:
             self.start(name)
+        if self.names:
+            self.found(self.names)
+            self.run(ms=1)  # for the syncs
+
+    def found(self, names: Sequence[str], data: bytes = b"", *, reached: Iterable[str] | None = None) -> bool:
+        """Do what `found` does, or with `data` what `restore` does; return whether all members agreed.
+
+        An interrupted command has `reached` only some of them.
+        """
+        nodes = [self.nodes[name] for name in names]
+        if any(node.stopped for node in nodes) or (data and any(node.core.log.last_index for node in nodes)):
+            return False
+        statuses = [
+            MemberStatus(
+                node.name, None, node.core.log.last_index, False, node.core.blank_id, node.core.first_config
+            )
+            for node in nodes
+        ]
+        pending = pending_founding(statuses)
+        if pending is None or pending.first_config.data_sha256:
+            return False
+        first = (
+            first_config_of({one.name: one.blank_id for one in statuses}, data)
+            if data
+            else pending.first_config
+        )
+        if any(self.nodes[name].refuses_founding(first) for name in pending.names):
+            return False
+        for name in pending.names:
+            if reached is None or name in reached:
+                self.nodes[name].found(first, data)
+        return True
 
     # -- faults ------------------------------------------------------------------------------------
 

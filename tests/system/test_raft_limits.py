@@ -27,6 +27,7 @@ class Server(Processes):
         if self.running:
             self.kill("n1")
         self.start("n1")
+        self.found()
         self.leader()
 
     def ask(self, method, path, body=None, **headers):
@@ -71,6 +72,7 @@ def test_replicas_with_different_quotas_follow_the_leader(tmp_path):
         for name, quota in zip(cluster.names, (1_000, 2_000, 3_000), strict=True):
             cluster.start(name, f"--state-bytes-max={quota}")
             stack.callback(cluster.kill, name)
+        cluster.found()
         leader = cluster.leader()
         statuses = [cluster.call(leader, "PUT", f"/v1/keys/{key}", "a" * 700).status for key in "abcd"]
         accepted = int(leader[1])

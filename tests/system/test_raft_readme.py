@@ -26,10 +26,10 @@ done"""
 
 
 def transcript():
-    """The commands and the answers of the block about the store."""
+    """The commands and the answers of the blocks about founding, backups and recovery."""
     readme = (Path(__file__).parents[2] / "docs" / "raft.md").read_text()
-    section = readme.partition("## Start three servers")[2]
-    block = re.search(r"```console\n(.*?)```", section, re.DOTALL).group(1)
+    sections = readme.partition("## Found a cluster")[2].partition("## Settings")[0]
+    block = "".join(re.findall(r"```console\n(.*?)```", sections, re.DOTALL))
     commands, answers = [], []
     for line in block.splitlines():
         if line.startswith(("$ ", "> ")):
@@ -37,6 +37,11 @@ def transcript():
         else:
             answers.append(line)
     return "\n".join(commands), answers
+
+
+def without_varying_numbers(line):
+    """Leave out IDs, sizes, and revisions that come from the clock."""
+    return re.sub(r"\d{3,}", "N", line)
 
 
 def test_the_transcript(tmp_path):
@@ -58,4 +63,4 @@ def test_the_transcript(tmp_path):
         for file in tmp_path.glob("n?.pid"):  # whatever came of it
             subprocess.run(["kill", "-9", file.read_text().strip()], check=False, capture_output=True)
     said = [line for line in re.sub(r"}(?={)", "}\n", done.stdout).splitlines() if line]
-    assert said == answers, done.stderr
+    assert [*map(without_varying_numbers, said)] == [*map(without_varying_numbers, answers)], done.stderr

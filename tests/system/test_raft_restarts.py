@@ -188,7 +188,7 @@ def test_a_release_is_upgraded_node_by_node_under_load(tmp_path, commit):
     locate = [sys.executable, "-c", "import splitbrain.raft; print(splitbrain.raft.__file__)"]
     assert subprocess.check_output([*in_release, *locate], text=True).startswith(str(source))
     flags = ["--snapshot-entries=20", "--snapshot-trailing=0"]
-    with running(tmp_path, 3, *flags, launcher=in_release) as processes:
+    with running(tmp_path, 3, *flags, launcher=in_release, founds=False) as processes:
         processes.launcher = ()
         released = set(processes.running.values())
         kills = [Kill(aim="named", nodes=(name,)) for name in processes.names]

@@ -360,6 +360,11 @@ class Monitor:
         statuses = await self.statuses()
         if silent := [name for name in self._unfinished_nodes() if statuses[name] is None]:
             return self._access.why_silent(silent)
+        for name, call in self._service.founding_calls(statuses).items():
+            try:
+                await self._access.call(name, call)
+            except RefusedError as error:
+                return f"the cluster was not founded ({error})"
         # A seeded bug may prevent elections.
         has_leader = not elected or self._has_leader(statuses) or self._machines.plan.config.bug
         return "" if has_leader else "no node became the leader"

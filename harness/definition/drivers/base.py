@@ -249,6 +249,11 @@ class Service(ABC):
         The result is True for a leader that reports no term, and None for a follower.
         """
 
+    def founding_calls(self, statuses: Mapping[str, Any]) -> dict[str, Call]:
+        """Return the request that each node still needs before a new cluster can elect a leader, given its status."""
+        del statuses
+        return {}
+
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
         """Parse a line of a node's log into its monotonic clock in nanoseconds, the event, and its fields."""
         del line

@@ -19,7 +19,9 @@ from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.definition.workloads import WORKLOADS
 from splitbrain.harness.search.subjects.single_run import run as start
 from splitbrain.harness.systems import adapters
+from splitbrain.raft import commands
 from splitbrain.raft.bugs.catalogue import BUGS
+from splitbrain.raft.founding import FoundingEndpoints
 from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import _TRANSLATORS, command_of
@@ -97,6 +99,7 @@ def test_the_calls_of_the_http_api_are_those_of_the_code():
         for method in methods.split("`, `")
     }
     whole = {*Admin(Mock()).routes, ("GET", "/metrics"), ("GET", "/v1/watch"), ("POST", "/v1/request")}
+    whole |= {*FoundingEndpoints(Mock()).routes, ("GET", "/backup")}
     for method, path in called - whole:
         call = Call(method, path.replace("{", "").replace("}", ""), "prefix=a", {}, b"{}")
         wrong: int | None = None
@@ -150,6 +153,7 @@ def test_every_option_that_is_named_is_there():
         return set(one._option_string_actions).union(*map(of, subcommands(one).values()))
 
     known = of(parser()) | FOREIGN | set(flags()._option_string_actions)
+    known = known.union(*(of(commands.parser_of(command)) for command in commands.COMMANDS))
     for page in PAGES:
         for one in code(page.read_text()):
             named = set(re.findall(r"(?<!\S)--[a-z][\w-]*", one))

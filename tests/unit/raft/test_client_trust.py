@@ -55,7 +55,7 @@ def test_the_first_lease_counts_down():
 def test_an_idle_leader_logs_the_time_rarely_and_only_for_a_lease():
     world = cluster(1)
     world.run(ms=60_000)
-    assert world.nodes["n1"].applied_index == 1
+    assert world.nodes["n1"].applied_index == 2
     world.call("n1", Grant(600_000, "l"))
     world.run(ms=60_000)
     assert 30 < world.nodes["n1"].applied_index < 80

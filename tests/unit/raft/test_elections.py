@@ -207,7 +207,7 @@ def test_a_new_term_is_a_new_vote():
 def test_only_a_log_at_least_as_up_to_date_gets_the_vote(last_index, last_term, granted):
     core = core_of(1, 1, 2)
     core.step(RequestVote("b", "a", 3, last_index, last_term), 1)
-    assert settle(core)[0] == [VoteReply("a", "b", 3, granted=granted, has_log=True)]
+    assert settle(core)[0] == [VoteReply("a", "b", 3, granted=granted)]
 
 
 def test_granting_restarts_the_election_timer_and_refusing_does_not():

@@ -58,7 +58,7 @@ def test_status_is_a_view_of_the_node():
     world = cluster()
     status = world.nodes[world.leader()].status()
     assert (status.role, status.leader, status.voted_for) == ("leader", world.leader(), world.leader())
-    assert status.commit_index == status.applied_index == status.last_index == 1
+    assert status.commit_index == status.applied_index == status.last_index == 2
 
 
 def test_a_deposed_leader_does_not_know_about_its_writes():
@@ -249,7 +249,7 @@ def test_a_perfect_disk_syncs_at_once():
         def send(self, *_):
             pass
 
-    node = Node("a", ("a",), Host(), Options())
+    node = Node("a", ("a",), Host(), Options(), is_founder=True)
     node.start()
     node.core.tick(node.core.deadline_us)
     node._run_turn()

@@ -1,7 +1,8 @@
 """Whole nodes in the hands of an operator, whom Hypothesis plays: other flags and settings, lost directories, changes.
 
-The oracles know nothing of the code. Replicas agree, also with their own past. No acknowledged write is lost. A change
-of members does not stop a cluster that serves, and a cluster whose servers all run survives the loss of any minority.
+The oracles know nothing of the code. Replicas agree, also with their own past. No acknowledged write is lost, unless an
+operator has restored, and no revision repeats. A change of members does not stop a cluster that serves, and a cluster
+whose servers all run survives the loss of any minority.
 """
 
 import contextlib
@@ -18,13 +19,15 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
+from splitbrain.raft import backups
 from splitbrain.raft.api import Done, Grant, OpenSession, Put, Range
 from splitbrain.raft.core import Options
+from splitbrain.raft.kv import KeyValue
 from tests.support.raft_world import Flags, World
 from tests.tiers import cases
 
 NAMES = ("n1", "n2", "n3", "n4", "n5")
-POWERS = ("flags", "settings", "directories", "members")
+POWERS = ("flags", "settings", "directories", "members", "disasters")
 OPTIONS = st.builds(
     Options,
     leases_max=st.sampled_from([100, 1, 2]),
@@ -48,9 +51,12 @@ class Operator(RuleBasedStateMachine):
     powers = POWERS
 
     @initialize(
-        size=st.sampled_from([3, 5, 2, 4, 1]), seed=st.integers(0, 9), options=st.tuples(*[OPTIONS] * 5)
+        size=st.sampled_from([3, 5, 2, 4, 1]),
+        seed=st.integers(0, 9),
+        options=st.tuples(*[OPTIONS] * 5),
+        reached=st.sets(servers),
     )
-    def found(self, size, seed, options):
+    def found(self, size, seed, options, reached):
         self.founders = NAMES[:size]
         self.world = World(0, seed)
         self.world.names = NAMES
@@ -61,6 +67,11 @@ class Operator(RuleBasedStateMachine):
         self.attempts = 0
         self.digests = {}
         self.lost = None  # a server that has lost its directory, and may not have caught up
+        self.revisions = [0]
+        self.backups = []
+        self.world.found(self.founders, reached=reached)
+        self.world.run(ms=400)
+        self.world.found(self.founders)
         self.world.run(ms=1_000)
         assert self.serves(), "the cluster was not founded"
 
@@ -77,8 +88,10 @@ class Operator(RuleBasedStateMachine):
         """Whether a write succeeds within some seconds. If so, all earlier ones must be there."""
         for _ in range(15):
             key = f"k{self.attempts}"
-            if isinstance(self.ask(Put(key, 1)), Done):
+            if isinstance(written := self.ask(Put(key, 1)), Done):
                 self.acknowledged.add(key)
+                assert written.mod_revision > self.revisions[-1], "a revision repeats"
+                self.revisions.append(written.mod_revision)
                 read = self.ask(Range())
                 if isinstance(read, Done):
                     assert self.acknowledged <= {key for key, _ in read.value}, "a write is lost"
@@ -139,8 +152,7 @@ class Operator(RuleBasedStateMachine):
     def servers_restart_with_other_member_flags(self, members):
         for name in sorted(members):
             flags = self.world.flags[name]
-            if name != self.lost and not flags.joining:  # without data, other flags describe another cluster
-                self.world.restart(name, flags._replace(members=tuple(sorted(members))))
+            self.world.restart(name, flags._replace(members=tuple(sorted(members))))
 
     @may("settings")
     @rule(name=servers, options=OPTIONS)
@@ -151,14 +163,62 @@ class Operator(RuleBasedStateMachine):
     @precondition(lambda self: self.lost is None)
     @rule(name=servers, others_down=st.sets(servers))
     def a_server_loses_its_directory(self, name, others_down):
-        """One at a time, and never the only copy. A sole founder would found a new cluster."""
+        """One at a time, and never the only copy."""
         configs = [node.core.config for node in self.world.nodes.values()]
-        if self.founders == (name,) or any((name,) in (config.voters, config.outgoing) for config in configs):
+        if any((name,) in (config.voters, config.outgoing) for config in configs):
             return
         self.lost = name
         self.only_these_servers_are_down({name, *others_down})
         self.world.lose_disk(name)
         self.world.start(name, self.world.flags[name]._replace(members=self.founders))
+
+    @may("directories")
+    @rule()
+    def the_founding_is_repeated(self):
+        """As `docker compose up` does. If no founder has data, this is the wish for a new cluster."""
+        if any(self.world.nodes[name].core.log.last_index for name in self.founders):
+            self.world.found(self.founders)
+
+    @may("disasters")
+    @rule()
+    def a_backup_is_taken(self):
+        if self.serves():
+            pieces = self.world.nodes[self.world.leader()].machine.pieces(64)
+            self.backups.append((b"".join(backups.encoded(pieces)), set(self.acknowledged)))
+
+    @may("disasters")
+    @precondition(lambda self: self.backups)
+    @rule(victims=st.permutations(NAMES), choice=st.integers(0, 9), size=st.integers(1, 5))
+    def a_majority_loses_its_directories_and_is_restored(self, victims, choice, size):
+        self.all_is_repaired_and_then_a_minority_fails(victims)
+        self.only_these_servers_are_down(set())
+        self.world.run(ms=2_000)
+        config = self.world.nodes[self.world.leader()].core.config
+        if config.outgoing or config.goal:
+            return
+        self.erase([name for name in victims if name in config.voters][: len(config.voters) // 2 + 1])
+        assert not self.serves(), "it has gone on without a majority"
+
+        self.founders, self.lost = NAMES[:size], None
+        for name in NAMES:
+            flags = self.world.flags[name]
+            self.world.flags[name] = flags._replace(members=self.founders, joining=name not in self.founders)
+        self.erase(NAMES)
+        self.world.run(ms=10)
+        backup, kept = self.backups[choice % len(self.backups)]
+        machine = KeyValue()
+        list(machine.load(backups.decoded(backup), KeyValue()))
+        self.acknowledged, self.digests = set(kept), {}
+        assert self.world.found(self.founders, backups.first_snapshot(machine, 10**15 + self.world.now_us))
+        assert self.serves(), "the restored cluster does not serve"
+        self.world.run(ms=500)
+
+    def erase(self, names):
+        self.only_these_servers_are_down(set(names))
+        self.world.run(ms=10)  # for the messages in flight
+        for name in names:
+            self.world.lose_disk(name)
+        self.only_these_servers_are_down(set())
 
     @may("members")
     @rule(voters=st.sets(servers, min_size=1), learners=st.sets(servers))

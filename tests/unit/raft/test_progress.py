@@ -104,3 +104,13 @@ def test_few_messages_under_way_are_always_allowed():
     for _ in range(4):
         assert progress.may_send(64, 100)
         progress.sent(progress.next_index, 1)
+
+
+def test_a_lost_acknowledgement_is_doubted_until_it_is_repeated():
+    progress = Progress(10)
+    progress.accepted(9)
+    progress.rejected(9, 3)
+    progress.accepted(6)
+    assert progress.doubted_index == 9
+    progress.accepted(9)
+    assert progress.doubted_index == 0

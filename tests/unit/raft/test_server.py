@@ -188,7 +188,7 @@ def wait_until_it_follows(cluster, name):
 
 @pytest.mark.integration
 def test_a_follower_answers_a_leader_that_was_added_while_it_was_down(tmp_path):
-    alone = {"voters": ["n1"], "outgoing": [], "learners": ["n2"], "is_changing": False}
+    alone = {"voters": ["n1"], "outgoing": [], "learners": ["n2"], "is_changing": False, "goal": None}
     with running(tmp_path, 2) as cluster:
         at_leader(cluster, "POST", "/members", {"voters": ["n1"], "learners": ["n2"]}, status=202)
         wait_until(lambda: cluster.call("n1", "GET", "/status").body["config"] == alone)
@@ -397,9 +397,9 @@ def test_idle_clients_leave_the_log_the_files_that_it_needs(tmp_path):
     command = ["sh", "-c", 'ulimit -n 256; exec "$@"', "sh", sys.executable, "-m", "splitbrain.raft", *flags]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     try:
+        assert run("found", "--member", f"n1={peers},{port}").returncode == 0
         while len(clients) < 200:
-            with suppress(ConnectionRefusedError):  # it is not there yet
-                clients.append(socket.create_connection(("127.0.0.1", port), 30))
+            clients.append(socket.create_connection(("127.0.0.1", port), 30))
         put = b"PUT /v1/keys/x HTTP/1.1\r\nContent-Length: 1\r\n\r\n1"
         acknowledged = 0
         while acknowledged < 100:  # so that snapshots are taken

@@ -32,7 +32,7 @@ def test_writes_go_on_during_a_snapshot_and_are_not_in_it():
     leader = world.nodes[world.leader()]
     write_until(world, lambda: leader.core.snapshot)
     assert leader.core.snapshot.index == 10
-    assert leader.applied_index > 15
+    assert leader.applied_index > 12
     assert b'"k1","new"' in leader.core.snapshot.data
     assert b'"k9","new"' not in leader.core.snapshot.data
 

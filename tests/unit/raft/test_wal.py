@@ -26,6 +26,7 @@ from splitbrain.raft.disk import DirectoryInUse, FileDisk
 from splitbrain.raft.wal import CorruptLog, Wal
 
 CONFIG = Config(("a", "b", "c"))
+SEAL_BYTES = 9
 
 
 class MemoryDisk:
@@ -231,7 +232,40 @@ def test_a_flipped_bit_never_goes_unnoticed(data):
         saved = opened(disk)[1]
     except CorruptLog:
         return
-    assert saved == states()[2]  # only the last frame, as if it had been torn
+    assert saved == states()[3]  # it hit a seal, which holds no data
+
+
+def with_flipped_bit(disk, position):
+    name = disk.names()[-1]
+    damaged = bytearray(disk.files[name])
+    damaged[position] ^= 1
+    disk.files[name] = bytes(damaged)
+    return disk
+
+
+def without_last_seal():
+    disk = written()
+    name = disk.names()[-1]
+    disk.files[name] = disk.files[name][:-SEAL_BYTES]
+    return disk
+
+
+def test_a_damaged_last_record_is_refused_but_can_be_salvaged():
+    disk = with_flipped_bit(written(), -SEAL_BYTES - 1)
+    with pytest.raises(CorruptLog, match="in what was durable"):
+        opened(disk)
+    assert opened(disk, salvages=True)[1] == states()[2]
+
+
+def test_a_broken_end_without_a_seal_is_a_torn_write():
+    assert opened(with_flipped_bit(without_last_seal(), -1))[1] == states()[2]
+
+
+def test_recovery_seals_what_it_returns():
+    disk = without_last_seal()
+    assert opened(disk)[1] == states()[3]
+    with pytest.raises(CorruptLog, match="in what was durable"):
+        opened(with_flipped_bit(disk, -SEAL_BYTES - 1))
 
 
 def test_damage_before_durable_records_is_refused():
@@ -240,9 +274,7 @@ def test_damage_before_durable_records_is_refused():
     damaged = bytearray(disk.files[name])
     damaged[30] ^= 1
     disk.files[name] = bytes(damaged)
-    with pytest.raises(
-        CorruptLog, match=f"{name} is damaged at byte 11, in what was durable. If other members"
-    ):
+    with pytest.raises(CorruptLog, match=f"{name} is damaged at byte 11, in what was durable. If a majority"):
         opened(disk)
 
 
@@ -315,7 +347,7 @@ def test_a_damaged_checkpoint_that_records_follow_is_refused_also_where_the_log_
     damaged[30] ^= 1
     disk.files |= {**before, name: bytes(damaged)}  # as after a power cut before the removal was durable
     with pytest.raises(
-        CorruptLog, match=f"the checkpoint of {name} is damaged, and records follow it. If other members"
+        CorruptLog, match=f"the checkpoint of {name} is damaged, and records follow it. If a majority"
     ):
         opened(disk)
 
@@ -334,7 +366,7 @@ def test_snapshots_without_a_log_are_no_new_node():
     disk = written()
     opened(disk)[0].commit(HISTORY[3])
     disk.files = {name: data for name, data in disk.files.items() if name.startswith("snapshot-")}
-    with pytest.raises(CorruptLog, match=r"there are snapshots and no log\. If other members"):
+    with pytest.raises(CorruptLog, match=r"there are snapshots and no log\. If a majority"):
         opened(disk)
 
 

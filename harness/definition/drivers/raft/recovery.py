@@ -57,6 +57,11 @@ class WriteHistory:
         return f"recovered ({_describe(saved)}) after a restart, but had synced ({_describe(synced)})"
 
 
+def scratch_disk() -> SimFiles:
+    """Return an empty disk. Its clock and random numbers decide only the durations of syncs, which do not matter."""
+    return SimFiles(SimpleNamespace(now_us=0), Random(0))
+
+
 def _describe(saved: Saved) -> str:
     covered = saved.snapshot.index if saved.snapshot else 0
     return (
@@ -99,8 +104,7 @@ class MonitoredWal(Wal):
             self._recover_copy()
 
     def _recover_copy(self) -> None:
-        # A scratch disk. Its clock and random numbers decide only the durations of its syncs, which do not matter.
-        copy = SimFiles(SimpleNamespace(now_us=0), Random(0))
+        copy = scratch_disk()
         for name in self.disk.names():
             copy.add_durable_file(name, self.disk.read(name))
         try:

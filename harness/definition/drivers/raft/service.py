@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.harness.definition.drivers.base import Call, Digests, LoggedEntry, LogPart, Service
 from splitbrain.harness.definition.drivers.raft.tunables import flags
 from splitbrain.nemesis.target import Members
-from splitbrain.raft import api
+from splitbrain.raft import api, founding
 
 PEER_PORT = 7000
 CLIENT_PORT = 8000
@@ -85,6 +85,16 @@ class RaftService(Service):
             *self._flags,
             *(["--join"] if is_wiped else []),
         ]
+
+    def founding_calls(self, statuses: Mapping[str, Any]) -> dict[str, Call]:
+        """Return the requests of `python -m splitbrain.raft found`."""
+        answered = {node: status for node, status in statuses.items() if status is not None}
+        members = msgspec.convert(answered, dict[str, founding.MemberStatus])
+        pending = founding.pending_founding([*members.values()])
+        if pending is None:
+            return {}
+        call = Call("POST", "/found", _encode(founding.FoundBody(pending.first_config)))
+        return {node: call for node, member in members.items() if member.name in pending.names}
 
     def encode(self, request: api.Request) -> Call:
         """Build the HTTP request that carries a request of the store."""

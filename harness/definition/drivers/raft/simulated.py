@@ -1,7 +1,8 @@
 """A Raft node for the message-level simulation, where messages, requests and disk records are Python values.
 
-Disk damage is treated as in `raft.wal`. A damaged end of the log is a torn write that was never acknowledged, and is
-truncated. Damage before an intact record means that durable data was lost, and the node refuses to start.
+Disk damage is treated as in `raft.wal` after the loss of its last seal: a damaged end of the log counts as a torn
+write, and is truncated. Damage before an intact record means that durable data was lost, and the node refuses to
+start.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ def process(
     host.storage = SimStorage(host)
     watch.restarted(host.name)
     node_class = _node_class(bug, watch)
-    # Without the protocol that founds a cluster, stored plans meet the leaders and times that they were shrunk for.
+    # Without the entry that founds a cluster, stored plans meet the leaders and times that they were shrunk for.
     node = node_class(
         host.name, nodes, host, options, host.observer, joining=host.joins, is_founder=not host.joins
     )

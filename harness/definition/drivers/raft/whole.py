@@ -8,24 +8,27 @@ unreadable log ends the process, as in production, and is reported as a disk fai
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+import msgspec
+
 from splitbrain.harness.definition.drivers.base import Machine
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
-from splitbrain.harness.definition.drivers.raft.recovery import MonitoredWal
+from splitbrain.harness.definition.drivers.raft.recovery import MonitoredWal, WriteHistory, scratch_disk
 from splitbrain.harness.definition.drivers.raft.service import RaftService
 from splitbrain.harness.definition.drivers.raft.simulated import SIM_OPTIONS, OperatedNode
 from splitbrain.harness.definition.drivers.raft.tunables import flags
 from splitbrain.harness.definition.drivers.raft.watch import InvariantWatch
 from splitbrain.harness.sim.kernel.failures import eio
 from splitbrain.raft import settings
-from splitbrain.raft.core import Options
+from splitbrain.raft.core import Entry, EntryKind, Options, SaveEntries
+from splitbrain.raft.founding import first_config_of
 from splitbrain.raft.node import Node
 from splitbrain.raft.server import Server
-from splitbrain.raft.wal import CorruptLog
+from splitbrain.raft.wal import CorruptLog, Wal
 
 # The same small snapshot sizes as in the message-level simulation, so that every run takes snapshots.
 SNAPSHOT_FLAGS = [
@@ -58,6 +61,19 @@ class InlineWorker:
         """Do nothing: jobs run inline, so none is ever running."""
 
 
+def _found(machine: Machine, nodes: Iterable[str], history: WriteHistory) -> None:
+    """Give a disk the files of a founded server. The run begins after the founding, so no fault can interrupt that."""
+    first = first_config_of(dict.fromkeys(nodes, 1))
+    records = [SaveEntries((Entry(1, 0, EntryKind.CONFIG, msgspec.json.encode(first)),))]
+    wal = Wal(scratch_disk(), room_bytes=0)
+    wal.load()
+    wal.commit(records)
+    for name in wal.disk.names():
+        machine.files.add_durable_file(name, wal.disk.read(name))
+    history.write(records)
+    history.confirm()
+
+
 class WholeServer(OperatedNode):
     """One server from its start to its crash, in the full-stack ("whole") simulation; it reports to the monitor."""
 
@@ -75,7 +91,10 @@ class WholeServer(OperatedNode):
         server_flags = argv[argv.index("splitbrain.raft") + 1 :]  # without "python -m splitbrain.raft"
         server_settings = settings.load([*server_flags, *extra_flags], {})
         # The monitor's record of the node's writes. Each completed disk job confirms that they are durable.
+        is_first_start = machine.name not in watch.write_histories
         history = watch.write_histories[machine.name]
+        if is_first_start and not machine.joins:
+            _found(machine, addresses, history)
         segment_bytes = server_settings.options.snapshot_log_bytes // SEGMENTS_PER_SNAPSHOT
         self._server = Server(
             server_settings,
