@@ -19,8 +19,9 @@ from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.definition.workloads import WORKLOADS
 from splitbrain.harness.search.subjects.single_run import run as start
 from splitbrain.harness.systems import adapters
-from splitbrain.raft import commands
 from splitbrain.raft.bugs.catalogue import BUGS
+from splitbrain.raft.commands import COMMANDS as RAFT_COMMANDS
+from splitbrain.raft.commands import parser_of
 from splitbrain.raft.founding import FoundingEndpoints
 from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin
@@ -153,7 +154,7 @@ def test_every_option_that_is_named_is_there():
         return set(one._option_string_actions).union(*map(of, subcommands(one).values()))
 
     known = of(parser()) | FOREIGN | set(flags()._option_string_actions)
-    known = known.union(*(of(commands.parser_of(command)) for command in commands.COMMANDS))
+    known = known.union(*(of(parser_of(command)) for command in RAFT_COMMANDS))
     for page in PAGES:
         for one in code(page.read_text()):
             named = set(re.findall(r"(?<!\S)--[a-z][\w-]*", one))
