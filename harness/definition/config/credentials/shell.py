@@ -15,7 +15,6 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterator, Mapping
 
-from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness.definition.config.credentials import masking, search
 
 #: Their values may look like credentials, as `ssh://user@host` and `test_tokens.py::test_expiry` do.
@@ -73,7 +72,7 @@ def advice() -> str:
     if not hidden:
         return ""
     return (
-        f"secrets in your shell were hidden from the test: {listed(hidden)}; to pass one on, add "
+        f"secrets in your shell were hidden from the test: {', '.join(hidden)}; to pass one on, add "
         f'pass_env = ["{hidden[0]}"] to its settings, or give --pass-env {hidden[0]}'
     )
 
