@@ -258,7 +258,7 @@ class DiskLoss:
 
 
 class Delivery(Enum):
-    """What is known of the updates that reach a node."""
+    """The evidence of the updates that reach a node."""
 
     DATA = auto()  # their data arrives
     DATA_OR_NOTICES = auto()  # something arrives for each, but no update was large enough to show what

@@ -11,12 +11,12 @@ import json, socket, sys, time, _thread
 mode, patience_s, address, leader, *followers = sys.argv[1:]
 data, silent_since, lock = {}, {}, _thread.allocate_lock()
 
-def is_awaited(follower):
+def is_awaited(follower, key=0):
     if mode == "sulks" and time.monotonic() < silent_since.get(follower, -999) + float(patience_s):
         return True  # although it may be back
     try:
         with socket.create_connection((follower, 7000), 0.1) as peer:
-            peer.sendall(b'["copy", 0]' + bytes([10]))
+            peer.sendall(json.dumps(["copy", key]).encode() + bytes([10]))
             peer.recv(99)
     except OSError:
         silent_s = time.monotonic() - silent_since.setdefault(follower, time.monotonic())
@@ -29,7 +29,7 @@ def answer(f, key, value=None):
         if address != [leader, *followers][sum(str(key).encode()) % 2]:
             return "not mine"
         if f == "write":
-            is_awaited(followers[-1])  # the last node gets a copy
+            is_awaited(followers[-1], key)  # the last node gets a copy
             data[key] = value
         return [data.get(key)]
     if address != leader:
@@ -40,7 +40,7 @@ def answer(f, key, value=None):
         if time.monotonic() > data.get("last write", 0) + 8:  # it would have heard from its followers meanwhile
             silent_since.clear()
         data["last write"] = time.monotonic()
-        if any(map(is_awaited, followers)):
+        if any(is_awaited(follower, key) for follower in followers):
             return "not enough replicas"
         data[key] = value
     return [data.get(key)]

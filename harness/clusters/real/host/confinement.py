@@ -1,4 +1,4 @@
-"""What keeps a node on `local` from changing more files than on `virtual`, for a plan that was moved from there.
+"""Keeps a node on `local` from changing more files than on `virtual`, for a plan that was moved from there.
 
 Both clusters give a node its `PrivateFolders`, and the rest of this machine's files. But on `virtual`, also:
 

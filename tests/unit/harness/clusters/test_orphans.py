@@ -47,7 +47,8 @@ def server(tmp_path):
 def test_on_local(server, tmp_path):
     machines = LocalMachines.__new__(LocalMachines)
     vars(machines).update(_processes={}, _orphans={}, _cgroups=None, fuse=mock.Mock(), directory=tmp_path)
-    machines._net = SimpleNamespace(command=lambda *_, **__: server.argv)
+    machines._folders, machines._renew_mounts = {"n1": mock.Mock()}, mock.Mock()
+    machines._command_on = lambda *_: server.argv
     machines._argv, machines._environment = lambda *_: [], lambda *_: os.environ
     machines.log_file = lambda _: tmp_path / "log"
 
