@@ -83,7 +83,7 @@ BY_OPTION = ("--system", f"{DB}:Web", "--system-option", "http_password=env:MADE
     [
         ("local", "MADE_UP", BY_OPTION),
         ("virtual", "MADE_UP", BY_OPTION),
-        ("virtual", "MADE_UP_PASSWORD", ("--system", f"{DB}:WebOfShell")),
+        ("virtual", "MADE_UP_PASSWORD", ("--system", f"{DB}:WebOfShell", "--pass-env", "MADE_UP_PASSWORD")),
     ],
 )
 def test_a_secret_is_in_no_command_line_and_no_stored_file(tmp_path, cluster, variable, system):
