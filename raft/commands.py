@@ -145,9 +145,11 @@ def _backup(servers: _Servers, file: Path) -> str:
     try:
         with tempfile.NamedTemporaryFile(dir=file.parent, prefix=f".{file.name}.") as unfinished:
             backup = servers.wait(servers.backup)
-            unfinished.write(backup)
-            unfinished.flush()
-            os.fsync(unfinished.fileno())
+            # One large sync would hold up the log of a server on the same disk, and cause an election.
+            for offset in range(0, len(backup), _PART_BYTES):
+                unfinished.write(backup[offset : offset + _PART_BYTES])
+                unfinished.flush()
+                os.fsync(unfinished.fileno())
             file.hardlink_to(unfinished.name)  # the name appears only with all data, and replaces no file
         directory = os.open(file.parent, os.O_RDONLY)
         os.fsync(directory)

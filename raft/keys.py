@@ -15,7 +15,7 @@ import itertools
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -31,7 +31,6 @@ _BULK_DELETIONS = 100  # see `Keys.expect`
 _LARGE_BYTES = 64 << 10
 _WORK_BYTES_PER_RECORD = 100  # in a snapshot, a record takes as much time as so many more bytes
 
-_T = TypeVar("_T")
 Load = Callable[[bytes], Json]  # turns a stored value into part of a reply
 
 
@@ -295,9 +294,10 @@ class Keys:
     def batches(self, step_bytes: int) -> tuple[Iterator[list[StoredRecord]], Iterator[list[StoredRecord]]]:
         """Return the present records and events in batches, which later changes do not affect.
 
-        Records are immutable, so this copies only references.
+        Records are immutable, so this copies only references. The garbage collector would visit a list of them, which
+        costs as much again each time; up to Python 3.13 it skips this dictionary.
         """
-        records = map(_stored, _draining(list(self.records)), _draining(list(self.records.values())))
+        records = _draining(self.records.copy())
         return _batched(records, step_bytes), _batched(list(self._events), step_bytes)
 
     def load_records(self, batch: list[StoredRecord], previous: Keys) -> None:
@@ -314,11 +314,11 @@ class Keys:
         self._trim_events()
 
 
-def _draining(items: list[_T]) -> Iterator[_T]:
-    """Yield the items in order, and drop each from the list, so that no later step has to free them all."""
-    items.reverse()
-    while items:
-        yield items.pop()
+def _draining(records: dict[str, Any]) -> Iterator[StoredRecord]:
+    """Yield the records in order, and drop each, so that no later step has to free them all."""
+    for key, record in records.items():
+        records[key] = None
+        yield _stored(key, record)
 
 
 def _batched(records: Iterable[StoredRecord], step_bytes: int) -> Iterator[list[StoredRecord]]:
