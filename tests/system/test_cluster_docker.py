@@ -422,7 +422,10 @@ def test_the_power_takes_what_was_not_synced(engine, tmp_path, way, torn):
         await cluster.kill("n1")
         assert box.run("n1", "cat /data/file") == ("syncAB" if torn else "synced")
         troubles = await cluster.probe_troubles("n1")
-        assert (troubles[POWER_LOSSES], troubles[BYTES_LOST]) == (1, 2 if torn else 4)
+        assert troubles[POWER_LOSSES] == 1
+        assert troubles[BYTES_LOST] == (
+            2 + 5 if torn else 4 + 9
+        )  # the server's log ends with an unsynced seal
         await cluster.set_disk("n1", HEALTHY_DISK)
         await cluster.start("n1")
         await cluster.monitor.wait_until_ready()

@@ -166,8 +166,11 @@ def test_any_certificate_of_the_authority_will_do_where_that_is_asked_for(tmp_pa
 def test_certificates_are_read_anew_when_asked_to(tmp_path, authorities):
     ours, foreign = authorities
     cert, key = (shutil.copy(path, tmp_path) for path in ours.issue("server"))
-    with running(tmp_path, 1, *flags_for("client", cert, key), tls=client_context(ours)) as cluster:
-        cluster.leader()
+    with running(
+        tmp_path, 1, *flags_for("client", cert, key), tls=client_context(ours), founds=False
+    ) as cluster:
+        assert "give --ca" in cluster.command("found").stderr
+        cluster.found("--ca", ours.cert)
         before = shown(cluster)
         new = ours.issue("renewed")
         shutil.copy(new[0], cert)
