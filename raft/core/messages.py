@@ -56,9 +56,8 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=Fals
     read_seq: int
     entries: tuple[Entry, ...]
     cluster_id: int = 0
-    doubted_index: Index = (
-        0  # the follower has acknowledged it, and now seems to lack it (`raft.core.admission`)
-    )
+    # The follower has acknowledged it, and now seems to lack it (`raft.core.admission`).
+    doubted_index: Index = 0
 
 
 class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):

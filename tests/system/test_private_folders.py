@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.addons.virtual import file_view
-from splitbrain.harness.clusters.real.host import confinement
 from splitbrain.harness.clusters.real.host.private_folders import PrivateFolders
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("host_tracer")]
@@ -136,34 +134,57 @@ def test_a_command_on_local_reads_a_folder_that_only_it_names(cli, folders):
     assert output == "server\noriginal\n"
 
 
-def test_a_run_from_virtual_changes_no_more_on_local(cli, folders, monkeypatch):
-    project = folders[0]
-    monkeypatch.setenv("MYDB_HOME", "/nonexistent")
-    script = """
-        test $HOME -ef . && echo home is data
-        echo ${MYDB_HOME:-no variable}
-        grep -q ' /etc/hosts ' /proc/self/mountinfo && echo own hosts
+NIGHT = """
+budget = "60s"
+runs = 1
+[suites.db]
+cluster = "virtual"
+system = "db.py:Db"
+nodes = 1
+fault = "kill"
+time-limit = 4
+rate = 30
+recovery = 0
+"""
+
+
+@pytest.fixture
+def users_folder():
+    """A folder of the user's outside the temporary ones."""
+    build = Path(__file__).parents[2] / "build"
+    build.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=build) as directory:
+        yield Path(directory)
+
+
+@pytest.fixture
+def users_process():
+    with subprocess.Popen(["sleep", "600"]) as process:
+        yield process
+        process.kill()
+
+
+@pytest.mark.parametrize("wrapper", [(), WITHOUT_ROOT], ids=["root", "without-root"])
+def test_a_nightly_try_on_local_changes_nothing_of_the_users(
+    users_folder, users_process, monkeypatch, wrapper
+):
+    project = users_folder / "project"
+    project.mkdir()
+    (users_folder / "mine").write_text("original\n")
+    monkeypatch.setenv("MYDB_HOME", str(users_folder))
+    # On `virtual` none of this reaches the user: a node has its own processes, and links in the project's parents.
+    script = f"""
+        kill {users_process.pid}; cd {project} && rm ../mine; touch ../new ${{MYDB_HOME:-/tmp}}/new
     """
     write_adapter(project, script)
-    cli(*options("virtual", 1), cwd=project)
+    (project / "splitbrain.toml").write_text(NIGHT)
 
-    cli("replay", "latest", "--cluster", "local", "--tries", 1, cwd=project)
+    argv = [*wrapper, sys.executable, "-m", "splitbrain", "nightly", "--seed", "1"]
+    subprocess.run(argv, cwd=project, capture_output=True, check=False)
 
-    plan = json.loads((project / "store/latest/plan.json").read_text())
-    assert plan["config"]["cluster"] == "local"
-    assert output_of(project, "n1")[:3] == ["home is data", "no variable", "own hosts"]
-
-
-def test_confinement_covers_each_file_that_virtual_replaces():
-    replaced = {
-        *file_view.machine_files("n1", "10.0.0.1", 0),
-        *file_view.name_files({}),
-        *file_view.KERNEL_FILES,
-    }
-    uncovered = {
-        path for path in replaced if not any(map(Path(path).is_relative_to, confinement.MACHINE_FILES))
-    }
-    assert {path for path in uncovered if Path(path).stat().st_mode & 0o222} == set()
+    assert "also fails on the real cluster local" in (project / "nightly/summary.md").read_text()
+    assert users_process.poll() is None
+    assert sorted(entry.name for entry in users_folder.iterdir()) == ["mine", "project"]
 
 
 @pytest.fixture

@@ -51,7 +51,7 @@ from splitbrain.nemesis.linux import power, shim, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.children import finish, start
 from splitbrain.nemesis.linux.damage import inflict
-from splitbrain.nemesis.linux.mounts import Mount, MountError, MountNamespaces
+from splitbrain.nemesis.linux.mounts import MountError, MountNamespaces
 from splitbrain.nemesis.linux.netns import HOLDER_MOUNTS, Netns, NetnsError
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.linux.shells import ShellReach
@@ -88,7 +88,6 @@ class LocalMachines(Machines):
         self._libraries: Mapping[str, PurePosixPath] = {}  # the compiled shim of each kind
         self._mount_namespaces: MountNamespaces | None = None
         self._folders: dict[str, PrivateFolders] = {}
-        self._machine_copies: dict[str, list[Mount]] = {}  # by node, if the plan is confined
         self._private_files = contextlib.ExitStack()
 
     # -- opening and closing ------------------------------------------------------------------------------------
@@ -126,11 +125,12 @@ class LocalMachines(Machines):
         for node in self._names:
             folders = self._folders[node] = PrivateFolders(directory / node / "folders", project)
             self._private_files.callback(folders.close)
+            self._data_of(node).mkdir(exist_ok=True)
             folders.keep_real(self._data_of(node))
             folders.keep_real(control_directory)
-            if self.plan.is_confined:
-                self._machine_copies[node] = confinement.copy_machine_files(directory / node / "machine")
-        self._mount_namespaces = MountNamespaces(functools.partial(net.command, None, mounts=HOLDER_MOUNTS))
+        self._mount_namespaces = MountNamespaces(
+            functools.partial(net.command, None, mounts=HOLDER_MOUNTS), is_confined=self.plan.is_confined
+        )
         self._private_files.callback(self._mount_namespaces.close)
 
     async def _mount(self, node: str) -> None:
@@ -138,7 +138,6 @@ class LocalMachines(Machines):
         assert self._net is not None, "the cluster is opening"
         assert self.shims is not None, "the cluster is opening"
         data, enter_namespace = self._data_of(node), self._net.command(None, [])
-        data.mkdir(exist_ok=True)
         await self.fuse.mount(
             node, self._net.pid, data, real=data, rule_file=self.shims.disk_rule(node), prefix=enter_namespace
         )
@@ -238,8 +237,9 @@ class LocalMachines(Machines):
         assert self._mount_namespaces is not None, "the cluster is open"
         folders, directory = self._folders[node], str(Path.cwd())
         folders.reveal([directory])
+        writable = [str(path) for path in (*folders.folders, self._data_of(node), self._scratch)]
         try:
-            self._mount_namespaces.renew(node, folders.mounts(self._machine_copies.get(node, ())), directory)
+            self._mount_namespaces.renew(node, folders.mounts(), directory, writable)
         except MountError as error:
             raise SetupError(
                 f"cluster 'local': {node} cannot get its own /tmp, /var/tmp and /dev/shm: {error}; "

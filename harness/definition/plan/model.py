@@ -111,7 +111,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         stops_at_violation: whether a run on virtual time looks for a violation while it runs, so that it can end early.
         keeps_drawn_options: whether a saved failure of real servers keeps the system options that its seed drew.
         is_shrunk: whether a shrinker has made it, so that a timeline shows the operations that remain.
-        is_confined: whether it was moved from `virtual`, so that nodes on `local` can change no other files than there.
+        is_confined: whether a command has chosen `local` for it, so that its nodes must not change this machine.
     """
 
     version: int

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.search.reproduce import trials
@@ -41,7 +43,7 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
         plan = cut.of_run(plan, Path(run_dir))
     moved = trials.moved(plan, cluster_for(saved))
     trials.require_no_wider_access(plan.config, moved.config)
-    return trials.task_of(moved)
+    return trials.task_of(replace(moved, is_confined=moved.config.cluster_kind.programs == "machine"))
 
 
 def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:

@@ -403,7 +403,7 @@ def require_no_wider_access(named: Config, other: Config) -> None:
         from                       to           why the nodes can change no more
         containers                 containers   they have only their image, and copies of its mounts
         local                      virtual      both have `PrivateFolders`, and virtual replaces further files
-        virtual, without an image  local        `moved` confines the plan
+        virtual, without an image  local        the plan is confined
     """
     if other.cluster_kind.programs == "machine" and named.cluster_kind.programs != "machine":
         raise ConfigError(
@@ -437,15 +437,7 @@ def moved(plan: Plan, cluster: str) -> Plan:
         if new.is_traced
         else tuple(_timed(event) for event in plan.faults if not isinstance(event.fault, Hold))
     )
-    is_confined = plan.config.cluster_kind.is_traced and config.cluster_kind.programs == "machine"
-    return replace(
-        plan,
-        config=config,
-        faults=faults,
-        is_replay=True,
-        cpu_model=cpu_model_of(config),
-        is_confined=is_confined,
-    )
+    return replace(plan, config=config, faults=faults, is_replay=True, cpu_model=cpu_model_of(config))
 
 
 def _timed(event: FaultEvent) -> FaultEvent:

@@ -4,7 +4,7 @@ process, commands   inspect and run local processes
 cgroups, scopes     CPU and memory limits, set directly or through systemd
 scratch             temporary directories
 private_folders     a node's own /tmp, /var/tmp and /dev/shm
-confinement         what else a node on `local` must not change, if its plan comes from `virtual`
+confinement         what a node on `local` may change, in a try that the user has not asked for
 watcher             a process that cleans up if the harness is killed
 balancer            the load balancer
 bundle              the code and libraries that are copied to other machines

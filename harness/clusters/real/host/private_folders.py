@@ -199,6 +199,11 @@ class PrivateFolders:
     # -- mounts
 
     @property
+    def folders(self) -> list[Path]:
+        """The folders that are replaced."""
+        return list(self._replacements)
+
+    @property
     def mount_count(self) -> int:
         """A number that rises whenever a revealed directory needs another mount."""
         return len(self._overlays) + len(self._real_directories)
