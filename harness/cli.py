@@ -226,15 +226,7 @@ def _run_command(argv: Sequence[str] | None) -> int:
             stream.reconfigure(errors="backslashreplace")
     try:
         with terminated_as_interrupted():  # SIGTERM then acts like Ctrl-C
-            if arguments and arguments[0] in COMMANDS and arguments[0] not in PORTABLE_COMMANDS:
-                require_unix(f"the command `{arguments[0]}`")
-            if (typed := completion.typed_words()) is not None:  # the shell is asking for tab completion
-                # The words are the program, the command, and so on. Load the command only once its name is complete.
-                completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
-            args = _parser_of_command(arguments[:1], owns_process=argv is None).parse_args(arguments)
-            args.arguments = arguments  # for a command that proposes a variant of itself
-            if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
-                args.run_dir = Path("store") / LATEST
+            args = _parse(arguments, owns_process=argv is None)
             if argv is None and args.command != "check":  # a caller from Python keeps its environment
                 _hide_secrets(args)
             # Control characters cannot reach the terminal. A check ends with its verdict, even if its pipe is closed.
@@ -253,6 +245,19 @@ def _run_command(argv: Sequence[str] | None) -> int:
     except Exception as error:  # noqa: BLE001 - our own bug: print the traceback
         return _on_unexpected(error, as_json="--json" in arguments)
     return code
+
+
+def _parse(arguments: list[str], *, owns_process: bool) -> argparse.Namespace:
+    if arguments and arguments[0] in COMMANDS and arguments[0] not in PORTABLE_COMMANDS:
+        require_unix(f"the command `{arguments[0]}`")
+    if (typed := completion.typed_words()) is not None:  # the shell is asking for tab completion
+        # The words are the program, the command, and so on. Load the command only once its name is complete.
+        completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
+    args = _parser_of_command(arguments[:1], owns_process=owns_process).parse_args(arguments)
+    args.arguments = arguments  # for a command that proposes a variant of itself
+    if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
+        args.run_dir = Path("store") / LATEST
+    return args
 
 
 def _hide_secrets(args: argparse.Namespace) -> None:

@@ -89,26 +89,14 @@ def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
 def _register_container(
     name: str, settings: Mapping[str, Any], directory: Path, project_variables: Mapping[str, str]
 ) -> None:
-    variables: dict[str, str] = {}
-    files = settings.get("env_file") or ()  # most versions of Compose have merged these into `environment`
-    for file in [files] if isinstance(files, str) else files:
-        variables |= _read_variables(directory / (file if isinstance(file, str) else file["path"]))
-    variables |= _variables(settings.get("environment"), project_variables)
-    identities = (
-        value
-        for variable, value in variables.items()
-        if _IDENTITY_NAME.search(variable) and not is_secret_name(variable) and re.fullmatch(r"[\w-]+", value)
-    )
-    names = [settings.get(key) for key in ("image", "hostname", "container_name", "user")]
-    masking.declare_public([name, *identities, *_strings(names)])
+    variables = _environment(settings, directory, project_variables)
+    masking.declare_public([name, *_public_names(settings, variables)])
+
     build = settings.get("build") or {}
-    build = {"context": build} if isinstance(build, str) else build
-    for table in (
-        variables,
-        build.get("args"),
-        settings.get("labels"),
-        (settings.get("logging") or {}).get("options"),
-    ):
+    if isinstance(build, str):
+        build = {"context": build}
+    logging_options = (settings.get("logging") or {}).get("options")
+    for table in (variables, build.get("args"), settings.get("labels"), logging_options):
         for variable, value in _variables(table, project_variables).items():
             _register(search.in_variable(variable, value), f"the variable {variable}")
     _register(search.in_lines(build.get("context", "")), f"the build context of {name}")
@@ -117,6 +105,29 @@ def _register_container(
         (settings.get("healthcheck") or {}).get("test"),
     ):
         _register(search.in_command(list(_strings(command))), f"a command of {name}")
+
+
+def _environment(
+    settings: Mapping[str, Any], directory: Path, project_variables: Mapping[str, str]
+) -> dict[str, str]:
+    """Return a container's variables."""
+    files = settings.get("env_file") or ()  # most versions of Compose have merged these into `environment`
+    if isinstance(files, str):
+        files = [files]
+    variables: dict[str, str] = {}
+    for file in files:
+        path = file if isinstance(file, str) else file["path"]
+        variables |= _read_variables(directory / path)
+    return variables | _variables(settings.get("environment"), project_variables)
+
+
+def _public_names(settings: Mapping[str, Any], variables: Mapping[str, str]) -> Iterator[str]:
+    """Yield the names of a container's users, databases, image and host."""
+    for variable, value in variables.items():
+        is_identity = _IDENTITY_NAME.search(variable) and not is_secret_name(variable)
+        if is_identity and re.fullmatch(r"[\w-]+", value):
+            yield value
+    yield from _strings([settings.get(key) for key in ("image", "hostname", "container_name", "user")])
 
 
 def _register(secrets: Iterable[str], source: str) -> None:

@@ -254,19 +254,31 @@ def _conclude(
     findings, node_errors, duration, directory = outcome
     console = Console(stderr=args.json)
     results = {finding.result for finding in findings}
-    exit_code = EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
+    if "wrong" in results:
+        exit_code = EXIT_INVALID
+    elif "unknown" in results:
+        exit_code = EXIT_UNKNOWN
+    else:
+        exit_code = EXIT_VALID
     logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
     assert system.adapter is not None, "`main` has checked that"
     capabilities = capabilities_of(system.adapter)
     if args.verbose:
         _print_capabilities(capabilities, console)
-    untested = UNTESTED_ON_EXTERNAL if config.cluster_kind.is_external else ""
+
     if WITHOUT_PROBE in findings:
         untested = UNTESTED_WITHOUT_PROBE
-    notes = (untested, node_errors and f"the nodes logged exceptions: {node_errors}", duration)
+    elif config.cluster_kind.is_external:
+        untested = UNTESTED_ON_EXTERNAL
+    else:
+        untested = ""
+    notes = [untested]
+    if node_errors:
+        notes.append(f"the nodes logged exceptions: {node_errors}")
+    notes.append(duration)
+    if exit_code != EXIT_VALID:
+        notes.append(shell.advice())
     rows: list[Line] = [f"note: {note}" for note in notes if note]
-    if exit_code != EXIT_VALID and shell.advice():
-        rows.append(f"note: {shell.advice()}")
     if logs:
         rows.append(Row("logs", logs))
     else:

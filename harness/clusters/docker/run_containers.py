@@ -56,9 +56,8 @@ RUN_LABEL = "splitbrain.run"
 #: Set to the run's name in each container, so that the container's processes can be recognized in /proc.
 RUN_VARIABLE = "SPLITBRAIN_RUN"
 VISIBLE_TIMEOUT_S = 1.0  # how long to wait for `RUN_VARIABLE` to appear in /proc after a start
-EXIT_KNOWN_TIMEOUT_S = (
-    5.0  # how long the engine may report a container as running after its processes have ended
-)
+#: How long the engine may report a container as running after its processes have ended.
+EXIT_KNOWN_TIMEOUT_S = 5.0
 HARNESS_HOST_NUMBER = 253  # the last byte of the address of the container in which the harness runs
 LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
 IDLE = ("sleep", "infinity")  # the command of a container that exists only for `docker exec`

@@ -131,20 +131,28 @@ class RealCluster(RealTarget, OptionalFeatures):
                 await machines.check_hosts()
                 for loss in machines.lost_hosts().values():
                     raise SetupError(loss.message) from None
-            refused = [call for node_exit in self.exits() for call in node_exit.refused_calls]
-            if refused and isinstance(error, SetupError):
-                raise RefusedCall(f"{error}\n{explanation(refused)}") from None
-            if isinstance(error, OSError):
-                where = f"{error.filename}: " if error.filename else ""
-                raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None
-            if isinstance(error, NetworkError):  # e.g. a busy machine was too slow to start a network tool
-                raise SetupError(f"cluster {self.kind!r}: {error}") from None
-            if isinstance(error, SetupError) and isinstance(self.access, AdapterAccess):
-                error.args = (shell.with_advice(str(error)),)
+            self._explain_failure_to_open(error)
             raise
         self._loop.start_clock()
         self.supervisor.restarts.note_ready()
         self.monitor.start()
+        self._start_background_tasks()
+
+    def _explain_failure_to_open(self, error: BaseException) -> None:
+        """Raise an error that names the cause better, or add advice to this one."""
+        if isinstance(error, SetupError):
+            if refused := [call for node_exit in self.exits() for call in node_exit.refused_calls]:
+                raise RefusedCall(f"{error}\n{explanation(refused)}") from None
+            if isinstance(self.access, AdapterAccess):
+                error.args = (shell.with_advice(str(error)),)
+        elif isinstance(error, OSError):
+            where = f"{error.filename}: " if error.filename else ""
+            raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None
+        elif isinstance(error, NetworkError):  # e.g. a busy machine was too slow to start a network tool
+            raise SetupError(f"cluster {self.kind!r}: {error}") from None
+
+    def _start_background_tasks(self) -> None:
+        machines = self.machines
         if machines.may_lose_hosts:
             self._tasks.append(asyncio.create_task(self._end_when_host_is_lost()))
         if machines.service.has_operator_step:

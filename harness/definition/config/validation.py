@@ -102,13 +102,8 @@ def validate(config: Config) -> Config:
 
 def require_runnable(config: Config) -> None:
     """Raise `ConfigError` for a value with which no run can be planned or stored."""
-    kind = config.cluster_kind
     for row, value in _values_to_check(config):
-        if row.is_path and any(
-            len(os.fsencode(part)) > FILE_NAME_BYTES_MAX
-            for path in as_tuple(value)
-            for part in path.split("/")
-        ):
+        if row.is_path and any(map(_has_overlong_name, as_tuple(value))):
             message = (
                 f"{row.name} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"
             )
@@ -122,14 +117,18 @@ def require_runnable(config: Config) -> None:
             "pass_env takes only names of variables, such as DB_PASSWORD; set their values in your shell"
         )
         raise ConfigError(message, setting="pass_env")
-    image = config.image
-    if (
-        image is not None
-        and "image" in kind.settings
-        and not (_IMAGE.fullmatch(image) or is_image_archive(image))
-    ):
+    if config.image is not None and "image" in config.cluster_kind.settings:
+        _require_image_name(config.image)
+
+
+def _has_overlong_name(path: str) -> bool:
+    return any(len(os.fsencode(name)) > FILE_NAME_BYTES_MAX for name in path.split("/"))
+
+
+def _require_image_name(image: str) -> None:
+    if not (_IMAGE.fullmatch(image) or is_image_archive(image)):
         raise ConfigError(
-            f"image is {config.image!r}; give an image name such as postgres:15, or an archive such as db.tar",
+            f"image is {image!r}; give an image name such as postgres:15, or an archive such as db.tar",
             setting="image",
         )
 

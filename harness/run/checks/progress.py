@@ -149,17 +149,8 @@ class Progress:
         too_long = [stall for stall in suspects if stall.is_violation]
         violations = [stall for stall in too_long if not self._may_be_due_to_later_faults(stall)]
         certain = [stall for stall in violations if self._has_kept_pace(stall)]
-        findings: list[Finding] = [*certain]
-        if self.disruptions.ignored_transfers:
-            findings.append(IgnoredTransfers(self.disruptions.ignored_transfers))
-        if findings:
-            lines = list(findings[0].lines())
-            if certain:
-                first = certain[0]
-                lines += self.node_lines(first.kind, first.from_s, first.to_s)
-                lines.append(REMEDY)
-            details = anomaly_details(finding.anomaly() for finding in findings)
-            return (Check(LIVENESS, "invalid", tuple(lines), details, tuple(findings)),)
+        if certain or self.disruptions.ignored_transfers:
+            return (self._failed_check(certain),)
 
         if violations:  # none of them is certain
             # This is the advice itself if the virtual cluster works on this machine, and else why it does not.
@@ -174,6 +165,19 @@ class Progress:
             check = Check(LIVENESS, "invalid", starved.lines())
             return (self._starvation.excused(check, [self._starvation.of_stall(starved)]),)
         return () if phase_check is None else (phase_check,)
+
+    def _failed_check(self, stalls: Sequence[Stall]) -> Check:
+        """Return the check for these violations, and for any ignored transfers of leadership."""
+        findings: list[Finding] = [*stalls]
+        if self.disruptions.ignored_transfers:
+            findings.append(IgnoredTransfers(self.disruptions.ignored_transfers))
+        lines = list(findings[0].lines())
+        if stalls:
+            first = stalls[0]
+            lines += self.node_lines(first.kind, first.from_s, first.to_s)
+            lines.append(REMEDY)
+        details = anomaly_details(finding.anomaly() for finding in findings)
+        return Check(LIVENESS, "invalid", tuple(lines), details, tuple(findings))
 
     def _check_phase(self, phase: LivenessRecord) -> Check:
         check = check_liveness(phase)

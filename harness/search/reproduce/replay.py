@@ -133,18 +133,7 @@ class Replay:
         self.is_moved = cluster not in (None, plan.config.cluster)
         if cluster is not None and self.is_moved:
             plan = trials.moved(plan, cluster)
-        is_virtual = plan.config.cluster_kind.is_traced
-        if until_s is not None and not is_virtual:
-            remedy = "remove --until"
-            if availability.available("virtual"):
-                remedy += ", or first reproduce the run with --cluster virtual"
-            raise ConfigError(
-                f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; {remedy}"
-            )
-        if debugged_node not in (None, *plan.nodes):
-            raise ConfigError(
-                f"debug is {debugged_node!r}, which is no node; give one of {', '.join(plan.nodes)}"
-            )
+        _require_debuggable(plan, until_s, debugged_node)
         self._whole_plan = single_run.validate_plan(
             replace(plan, until_s=until_s, debugged_node=debugged_node)
         )
@@ -164,7 +153,7 @@ class Replay:
             self._varies_plans = True
         elif is_from_corpus:
             # On real time, a requested number of tries measures how often one plan fails.
-            self._varies_plans = is_virtual or tries is None
+            self._varies_plans = plan.config.cluster_kind.is_traced or tries is None
         else:
             self._varies_plans = False
 
@@ -475,6 +464,20 @@ def _read_plan(source: Path, saved: Saved | None) -> tuple[Plan, Saved | None]:
     if not source.is_dir() and plan.config.repeatability == "exact":  # that very plan was asked for
         return plan, None
     return trials.for_replay(plan), saved
+
+
+def _require_debuggable(plan: Plan, until_s: float | None, debugged_node: str | None) -> None:
+    if until_s is not None and not plan.config.cluster_kind.is_traced:
+        remedy = "remove --until"
+        if availability.available("virtual"):
+            remedy += ", or first reproduce the run with --cluster virtual"
+        raise ConfigError(
+            f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; {remedy}"
+        )
+    if debugged_node not in (None, *plan.nodes):
+        raise ConfigError(
+            f"debug is {debugged_node!r}, which is no node; give one of {', '.join(plan.nodes)}"
+        )
 
 
 def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
