@@ -21,7 +21,7 @@ COPY packages /opt/splitbrain
 ENV PYTHONPATH=/opt/splitbrain PYTHONUNBUFFERED=1
 # The libraries are loaded once, to be sure that they fit the image. The node's data, and the place
 # where it is told to start again, belong to the user that it runs as.
-RUN python3 -m compileall -q /opt/splitbrain && python3 -c "import splitbrain.raft.server, splitbrain.nemesis.linux.nfqueue" \
+RUN python3 -m compileall -q /opt/splitbrain && python3 -c "import splitbrain.raft.server, splitbrain.nemesis.linux.fork_server" \
  && for library in /opt/splitbrain/shims/*.so; do [ ! -e "$library" ] || python3 -c \
     "import ctypes, sys; ctypes.CDLL(sys.argv[1])" "$library" || exit 1; done \
  && python3 -S -m splitbrain.nemesis.linux.launcher_files \

@@ -103,11 +103,16 @@ def deciding_port(rules: Mapping[int, LinkRule], ports: Sequence[int]) -> int:
     return min(faulty, key=lambda port: (not rules[port].blocked, port), default=0)
 
 
+#: The effects of a `Meter` that no fault asks for: our own queue has dropped a packet, or has failed.
+OVERFLOW, UNGUARDED = "overflow", "unguarded"
+
+
 class Meter(NamedTuple):
     """The name of a counter of packets, or of simulated messages, that were sent while their flow had a fault.
 
     Attributes:
-        effect: if `loss`, `reset` or `duplicate`, only the packets to which that happened are counted.
+        effect: if `loss`, `reset`, `duplicate` or `OVERFLOW`, only the packets to which that happened are counted.
+            `UNGUARDED` counts the failures of the link's packet queue.
         leak: if set, the counter is for traffic that the fault has missed, and this describes it.
     """
 

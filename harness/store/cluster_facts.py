@@ -37,6 +37,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         first_leaders: the nodes that led before any load, each with its term.
+        packets_dropped_by_accident: those that the queues of network faults had no room for.
         restarts_by_node: how often each real node was started again, up to the last time that it was ready.
         services: the service of each node of a deployment.
         left_behind, removal: see `harness.store.left_behind`.
@@ -58,6 +59,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     first_leaders: dict[str, Any] = {}
     has_several_terms: bool = False
     network_backend: dict[str, Any] | None = None
+    packets_dropped_by_accident: int = 0
     disk_backend: str | None = None
     messages_sent: int = 0
     restarts_by_node: dict[str, int] = {}

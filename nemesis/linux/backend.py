@@ -60,7 +60,7 @@ try netem tc qdisc replace dev sb-probe parent 5b:10 netem delay 1ms
 try iptables iptables -w -t mangle -N SB-PROBE
 try nfqueue iptables -w -t mangle -A SB-PROBE -m mac --mac-source 2:0:0:0:0:1 \\
   -j NFQUEUE --queue-num 23295 --queue-bypass
-try daemon {python} -m splitbrain.nemesis.linux.nfqueue --check
+try daemon {python} -m splitbrain.nemesis.linux.nfqueue
 quietly clean
 exit 0
 """

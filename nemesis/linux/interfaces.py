@@ -1,4 +1,4 @@
-"""Reads a node's network interfaces: the addresses by which its packets are recognized, and the qdiscs on them."""
+"""Reads a node's network interfaces, with the addresses by which its packets are recognized."""
 
 from __future__ import annotations
 
@@ -7,12 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.nemesis.linux import tc
-
-#: Prints two lines of JSON. A machine without `tc` has no qdiscs to respect.
-SCRIPT = "ip -j addr show && { tc -j qdisc show 2>/dev/null || echo '[]'; }\n"
-#: The handles of the qdiscs that the kernel has chosen itself, of ours, and of the one for incoming packets.
-_HARMLESS_HANDLES = ("0:", tc.HANDLE, "ffff:")
+COMMAND = ("ip", "-j", "addr", "show")
 
 
 class _Address(msgspec.Struct):
@@ -28,13 +23,6 @@ class _Device(msgspec.Struct):
     addr_info: list[_Address] = []
 
 
-class _Qdisc(msgspec.Struct):
-    kind: str
-    dev: str = ""
-    handle: str = "0:"
-    parent: str = ""
-
-
 class Interfaces(NamedTuple):
     """The interfaces of one node.
 
@@ -42,13 +30,11 @@ class Interfaces(NamedTuple):
         devices: the device of each of its addresses, except for loopback addresses.
         floating: those of the addresses that may move to another node, as a virtual IP address does.
         macs: its MAC addresses.
-        own_qdiscs: for each device on which the node has set up a qdisc, its name, such as `tbf 8001:`.
     """
 
     devices: dict[str, str]
     floating: frozenset[str]
     macs: tuple[str, ...]
-    own_qdiscs: dict[str, str]
 
     @property
     def has_ipv6(self) -> bool:
@@ -56,10 +42,9 @@ class Interfaces(NamedTuple):
 
 
 def parse(output: str) -> Interfaces:
-    """Parse the output of `SCRIPT`, or raise `ValueError`."""
-    device_line, qdisc_line = output.strip().splitlines()
+    """Parse the output of `COMMAND`, or raise `ValueError`."""
     devices, floating, macs = {}, set(), []
-    for device in msgspec.json.decode(device_line, type=list[_Device]):
+    for device in msgspec.json.decode(output, type=list[_Device]):
         if device.link_type == "ether":
             macs.append(device.address)
         for entry in device.addr_info:
@@ -68,8 +53,4 @@ def parse(output: str) -> Interfaces:
             devices[entry.local] = device.ifname
             if entry.secondary or entry.prefixlen == address.max_prefixlen or device.link_type == "loopback":
                 floating.add(entry.local)
-    own_qdiscs: dict[str, str] = {}
-    for qdisc in msgspec.json.decode(qdisc_line, type=list[_Qdisc]):
-        if qdisc.handle not in _HARMLESS_HANDLES and not qdisc.parent.startswith(tc.HANDLE):
-            own_qdiscs.setdefault(qdisc.dev, f"{qdisc.kind} {qdisc.handle}")
-    return Interfaces(devices, frozenset(floating), tuple(dict.fromkeys(macs)), own_qdiscs)
+    return Interfaces(devices, frozenset(floating), tuple(dict.fromkeys(macs)))

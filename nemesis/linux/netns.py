@@ -119,21 +119,23 @@ class Netns:
         """The process id of the holder, whose private mount namespace ends with this network."""
         return self._holder.pid
 
+    def namespace_of(self, node: str | None) -> str:
+        """Return the file of a node's network namespace, or that of the clients' if `node` is None."""
+        return f"/proc/{self.pid}/root{self._directory}/{node}" if node else f"/proc/{self.pid}/ns/net"
+
     def command(self, node: str | None, argv: Sequence[str], *, mounts: Sequence[str] = ()) -> list[str]:
         """Return a command line that runs `argv` in a node's namespace, or in the clients' if `node` is None.
 
         `mounts` are the options of nsenter for a mount namespace: `HOLDER_MOUNTS`, or those of `nemesis.linux.mounts`.
         """
-        target = str(self._holder.pid)
-        inside = f"/proc/{target}/root{self._directory}/{node}" if node else f"/proc/{target}/ns/net"
         user = ["--user", "--preserve-credentials"] if self._rootless else []
         variables = [f"{OWNER_VARIABLE}={identity(os.getpid())}", f"PATH={_search_path()}"]
         return [
             "nsenter",
-            f"--target={target}",
+            f"--target={self.pid}",
             *user,
             *mounts,
-            f"--net={inside}",
+            f"--net={self.namespace_of(node)}",
             "--",
             "env",
             *variables,
@@ -213,12 +215,7 @@ class Netns:
 
     def _processes_inside(self) -> Iterator[int]:
         """Yield the processes in our network namespaces, except the holder and its children."""
-        namespace_files = [
-            f"/proc/{self._holder.pid}/root{self._directory}/{node}" for node in self.addresses
-        ]
-        our_namespaces = {
-            _inode(Path(name)) for name in (*namespace_files, f"/proc/{self._holder.pid}/ns/net")
-        } - {None}
+        our_namespaces = {_inode(Path(self.namespace_of(node))) for node in (*self.addresses, None)} - {None}
         for pid in _pids():
             is_holder_or_child = self._holder.pid in (pid, _parent(pid))
             if not is_holder_or_child and _inode(Path(f"/proc/{pid}/ns/net")) in our_namespaces:

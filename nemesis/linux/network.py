@@ -8,9 +8,9 @@ If n1 is cut off from n2, its packets end like this:
     from an address that n1 just added the same on a link that the run made, by n1's MAC address; elsewhere it is a leak
 
 Terms
-    A `Reach` is a way to run commands on a node: `nsenter`, `docker exec` or ssh. All else is common to all clusters.
-    The *tree* is our hierarchy of tc qdiscs on a node, with one *leaf* for each peer (`nemesis.linux.tc`).
-    The *helpers* are two small programs of ours on each node: the `nfqueue` daemon and the `prober`.
+    A `Reach` is a way to run commands on a node. All else is common to all clusters.
+    The *tree* of a node is our hierarchy of tc qdiscs on it (`nemesis.linux.trees`).
+    Its *helpers* are a `tc`, the daemon of its queue, and a prober (`nemesis.linux.helpers`).
     The *paths* of a node are the addresses, and the ports published on the host, that the trees of the others know.
     A *probe* is a TCP connection attempt between two nodes, which tests whether a fault has taken effect.
     *Shaping* is delay, jitter, loss and the like. The `Backend` says whether tc's netem or the queue does it.
@@ -20,10 +20,10 @@ Rules
 1. The sender's tc does what it can. The receiver's queue does the rest, and drops what is blocked in any case.
 2. All nodes are written concurrently, and unchanged nodes are skipped.
 3. A namespace that ends with its process, such as a stopped container's, loses its rules. The cluster calls `leave`
-   when such a node stops, and `refresh` when it has restarted.
+   when such a node has stopped, and `refresh` when it has restarted.
 4. `heal` removes exactly what `apply` may have set up, including the leftovers of an earlier process.
 5. Changes are serialized, so a node that starts while a fault is being written gets the latest rules.
-6. The helpers get a heartbeat every few seconds. Without it they remove their rules and exit.
+6. A daemon that has failed has let packets pass. The next change counts that against its links, and raises an error.
 7. The daemons are polled. If a node's interfaces have changed, they are read again, and the rules follow them.
 8. A node with a qdisc of its own gets no tree. The queues of its receivers do everything.
 """
@@ -32,53 +32,27 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Protocol, runtime_checkable
 
 import msgspec
 
 from splitbrain.nemesis.linux import chains, interfaces, nfqueue, prober, tc, traffic_counters
 from splitbrain.nemesis.linux.backend import Backend
-from splitbrain.nemesis.linux.children import finish, start
+from splitbrain.nemesis.linux.helpers import Helpers
 from splitbrain.nemesis.linux.interfaces import Interfaces
-from splitbrain.nemesis.linux.probers import Conversation, Probers
+from splitbrain.nemesis.linux.reach import NetworkError, Reach, Staying
+from splitbrain.nemesis.linux.trees import Tree
 from splitbrain.nemesis.linux.witness import Sample
 from splitbrain.nemesis.plan.rules import HEALTHY_LINK, combine, rule_of
-from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Meter, Ruleset
+from splitbrain.nemesis.target import CLIENTS, HEALTHY, UNGUARDED, Link, LinkRule, Meter, Ruleset
 
-ANSWER_S_MAX = 30.0
-LINE_BYTES_MAX = 1 << 20
 POLL_S = 0.25
 LEAKS_MAX = 100  # so many different ones are recorded
-
-
-class NetworkError(RuntimeError):
-    """A command on a node failed. The message names the node, the command and its error."""
-
-
-@runtime_checkable
-class Staying(Protocol):
-    """A `Reach` that keeps a process, such as a shell, running on each node. That process must be ended explicitly."""
-
-    async def leave(self, node: str) -> None:
-        """End the process on a node."""
-
-    async def leave_all(self) -> None:
-        """End the processes on all nodes."""
-
-
-class Reach(Protocol):
-    """A way to run commands on a node, with the right to change its network."""
-
-    async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """Run a command and return its output; raise `NetworkError` if it fails."""
-
-    async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
-        """Start a program that responds to each line with a line."""
 
 
 @dataclass(slots=True)
@@ -88,10 +62,9 @@ class _Node:
     Attributes:
         paths: the addresses and published ports that lead to it.
         interfaces: as they were last read; None before that.
-        needs_reading: whether they may have changed since.
+        needs_reading, needs_listing: whether they may have changed since, and whether its qdiscs may have.
         devices: those that get the tree; empty until its paths have been found.
         own_qdisc: the name of a qdisc that it has had on one of them. After a restart, it will set that up again.
-        tc_rules: the rules in its tree; None if they are unknown.
         state, chain_texts: what its daemon was last given.
         failure: an error of its daemon, which the next change will raise.
         is_gone: whether its namespace has ended.
@@ -99,13 +72,12 @@ class _Node:
 
     address: str
     paths: list[str | int]
+    tree: Tree
     interfaces: Interfaces | None = None
     needs_reading: bool = True
+    needs_listing: bool = True
     devices: list[str] = field(default_factory=list)
     own_qdisc: str = ""
-    has_tree: bool = False
-    tc_rules: Ruleset | None = HEALTHY
-    daemon: Conversation | None = None
     state: nfqueue.State | None = None
     chain_texts: Mapping[str, str] | None = None
     failure: NetworkError | None = None
@@ -141,32 +113,33 @@ class Network:
     ) -> None:
         self.met: Counter[Meter] = Counter()
         self._reach = reach
-        self._nodes = {name: _Node(address, [address]) for name, address in addresses.items()}
+        self._helpers = Helpers(reach, python)
+        self._open_ports = tuple(open_ports)
+        self._nodes = {
+            name: _Node(address, [address], self._new_tree(name)) for name, address in addresses.items()
+        }
         self._backend = backend
         self._has_queue = "nfqueue" in (backend.resets, backend.shapes)
-        self._python = python
         self._rules = HEALTHY
         self._published_ports = published_ports
         self._client_port = client_port
         self._has_own_links = has_own_links
-        self._open_ports = tuple(open_ports)
         self._senders: dict[str, chains.Sender] = {}
         self._chain_texts: dict[str, dict[str, str]] = {}  # by node, and then by iptables command
         #: For recent probes: the link, their number of packets, and the time until which they may be in flight.
         self._probes: list[tuple[Link, int, float]] = []
-        self._probers = Probers(lambda node: self._start_helper(node, "splitbrain.nemesis.linux.prober"))
-        #: The last reading of each leaf, by its link and device.
-        self._last_readings: dict[tuple[Link, str], tc.Leaf] = {}
         self._lock = asyncio.Lock()
-        self._heartbeat_task: asyncio.Task[None] | None = None
         self._poll_task: asyncio.Task[None] | None = None
+
+    def _new_tree(self, node: str) -> Tree:
+        return Tree(node, functools.partial(self._helpers.ask, node, "tc"), self._open_ports)
 
     @property
     def _paths(self) -> dict[str, list[str | int]]:
         return {name: node.paths for name, node in self._nodes.items()}
 
     async def open(self, *, expects_faults: bool = False) -> None:
-        """Read the interfaces. If faults will come, start the daemons, so that the first is on time. Idempotent."""
+        """Read the interfaces. If faults will come, start the helpers, so that the first is on time. Idempotent."""
         async with self._lock:
             if not expects_faults:
                 await self._read_interfaces()
@@ -178,15 +151,26 @@ class Network:
     async def apply(self, rules: Ruleset) -> None:
         """Replace all network rules with these, and bring `met` up to date."""
         async with self._lock:
+            before = self._rules
             try:
                 await self._change(rules)
-                # A daemon that has failed since the last change has let the packets of its faults pass.
-                for node in self._nodes.values():
-                    if node.failure is not None:
-                        raise node.failure
             finally:
-                for node in self._nodes.values():
-                    node.failure = None
+                failures = self._take_failures(before)
+            if failures:
+                raise failures[0]
+
+    def _take_failures(self, rules: Ruleset) -> list[NetworkError]:
+        """Return the errors of the daemons that have failed under these rules, and count them (rule 6)."""
+        failures = []
+        for name, node in self._nodes.items():
+            if node.failure is not None:
+                links = {(src, dst) for src, dst, _ in rules.flows}.intersection(
+                    self._queue_links(name).values()
+                )
+                self.met.update(Meter(*link, effect=UNGUARDED) for link in links)
+                failures.append(node.failure)
+                node.failure = None
+        return failures
 
     async def _change(self, rules: Ruleset) -> None:
         started_s, before = time.monotonic(), self._rules
@@ -209,12 +193,22 @@ class Network:
         async with self._lock:
             await self._leave(node)
 
+    @contextlib.asynccontextmanager
+    async def leaving(self, node: str) -> AsyncIterator[None]:
+        """Keep all rules as they are while the caller ends a node's namespace, and then `leave` the node."""
+        async with self._lock:
+            if self._rules != HEALTHY:  # its counters end with it
+                with contextlib.suppress(NetworkError):
+                    await self._write_all(self._rules, reads_leaves=True)
+            yield
+            await self._leave(node)
+
     async def _leave(self, node: str) -> None:
         known = self._nodes[node]
         known.is_gone, known.needs_reading, known.devices = True, True, []
-        known.has_tree, known.tc_rules, known.failure = False, HEALTHY, None
-        await self._close_daemon(node)
-        await self._probers.leave(node)
+        known.tree, known.failure = self._new_tree(node), None
+        known.state = known.chain_texts = None
+        await self._helpers.leave(node)
         if isinstance(self._reach, Staying):
             await self._reach.leave(node)
 
@@ -256,12 +250,8 @@ class Network:
         aliases = self._aliases(dst) if is_cut else ()  # a cut must hold on every address
         question = prober.ProbeRequest(self._nodes[dst].address, port, count, timeout_ms, aliases)
         self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
-        answer = await self._probers.ask(src, msgspec.json.encode(question).decode())
-        try:
-            return msgspec.json.decode(answer, type=list[float | None])
-        except msgspec.DecodeError:
-            await self._probers.leave(src)
-            raise NetworkError(f"the prober of {src} answered {answer or 'nothing'!r}") from None
+        answer = await self._helpers.ask(src, "prober", msgspec.json.encode(question).decode())
+        return msgspec.json.decode(answer, type=list[float | None])
 
     def _note_probes(self, src: str, dst: str, count: int, timeout_ms: float) -> None:
         """Record the packets of a probe, so that they can be subtracted from the counters of tc."""
@@ -273,22 +263,16 @@ class Network:
             until_s += (rule.delay_ms + rule.jitter_ms) / 1000
             self._probes.append((link, count, until_s))
 
-    async def prepare_to_probe(self) -> None:
-        """Start the probers, so that the first probe does not wait for that."""
-        await _gather_all(self._probers.open(node) for node in self._present_nodes())
-
     async def heal(self) -> None:
         """Remove all our rules from every node."""
         async with self._lock:
-            for task in filter(None, (self._heartbeat_task, self._poll_task)):
-                task.cancel()
-            self._heartbeat_task = self._poll_task = None
-            self._rules = HEALTHY
+            if self._poll_task is not None:
+                self._poll_task.cancel()
+            self._poll_task, self._rules = None, HEALTHY
             try:
-                await _gather_all(
-                    [self._probers.leave_all(), *(self._heal(node) for node in self._present_nodes())]
-                )
+                await _gather_all(map(self._heal, self._present_nodes()))
             finally:
+                await self._helpers.leave_all()
                 if isinstance(self._reach, Staying):
                     await self._reach.leave_all()
 
@@ -354,9 +338,32 @@ class Network:
     # -- the sender's tree
 
     async def _write_tree(self, node: str, *, reads_leaves: bool) -> None:
-        known = self._nodes[node]
-        if reads_leaves and known.has_tree and known.tc_rules != HEALTHY:
-            await self._count_leaves(node)
+        if not self._backend.rate:  # rate limits need nothing but the tree, so there can be no tree
+            return
+        try:
+            await self._try_writing_tree(node, reads_leaves=reads_leaves)
+        except NetworkError:
+            # The node may have changed its devices or its qdiscs. A new `tc` sees that.
+            await self._try_writing_tree(node, reads_leaves=reads_leaves)
+        finally:
+            self._count_leaves(node)
+
+    async def _try_writing_tree(self, node: str, *, reads_leaves: bool) -> None:
+        known, tree = self._nodes[node], self._nodes[node].tree
+        has_counted = reads_leaves and tree.rules != HEALTHY
+        if not (known.needs_listing or has_counted) and tree.has(self._rules_of_tc(node), self._paths):
+            return
+        await tree.read()
+        known.needs_listing = False
+        if not known.own_qdisc and (own_qdisc := tree.own_qdisc(known.devices)):
+            known.own_qdisc = own_qdisc
+            known.needs_reading = True  # so that all nodes are written once more, by rule 8
+            await tree.remove(known.devices)
+        wanted = self._rules_of_tc(node)
+        if not tree.has(wanted, self._paths):
+            await tree.write(wanted, self._paths, known.devices)
+
+    def _rules_of_tc(self, node: str) -> Ruleset:
         links = {}
         for (src, dst), rule in self._rules.links.items():
             if src == node and dst != CLIENTS:
@@ -366,72 +373,19 @@ class Network:
                     raise NetworkError(f"the faults from {src} to {dst} together are more than netem can do")
                 if _acts(of_tc):
                     links[src, dst] = of_tc
-        wanted, before = Ruleset(links), known.tc_rules
-        if wanted == before:
-            return
-        known.tc_rules = None  # if a step below fails, the state is unknown
-        try:
-            for device in known.devices:
-                await self._write_device(node, device, before, wanted)
-        except NetworkError:
-            await self._read_interfaces_of(node)
-            if not known.own_qdisc:
-                raise
-            self._require_no_own_qdisc(node)
-            await self._remove_tree(node)
-            known.needs_reading = True  # so that all nodes are written once more, by rule 8
-            return
-        known.has_tree, known.tc_rules = True, wanted
-        # A leaf that gets only a rate stays in place, and has counted packets while it was healthy.
-        if newly_limited := tc.rate_limited_peers(wanted, node) - tc.rate_limited_peers(
-            before or HEALTHY, node
-        ):
-            readings = await self._read_leaves(node, newly_limited)
-            self._last_readings |= {key: leaf for key, leaf in readings.items() if key[0][1] in newly_limited}
+        return Ruleset(links)
 
-    async def _write_device(self, node: str, device: str, before: Ruleset | None, wanted: Ruleset) -> None:
-        if self._nodes[node].has_tree and before is not None:
-            batch = tc.changed_leaves(before, wanted, node, self._paths, device)
-            with contextlib.suppress(NetworkError):  # then the tree has gone, and is set up again below
-                await self._reach.run(node, ["tc", "-batch", "-"], batch)
-                return
-        await self._run_script(node, tc.script(wanted, node, self._paths, device, self._open_ports))
-
-    async def _read_leaves(self, node: str, limited_peers: frozenset[str]) -> dict[tuple[Link, str], tc.Leaf]:
-        readings = {}
-        for device in self._nodes[node].devices:
-            output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
-            for peer, leaf in tc.parse_packet_counts(output, node, self._paths, limited_peers).items():
-                readings[(node, peer), device] = leaf
-        return readings
-
-    async def _count_leaves(self, node: str) -> None:
-        """Add the packets that a node's faulty leaves have seen since their last reading to `met`.
+    def _count_leaves(self, node: str) -> None:
+        """Add the packets that a node's faulty leaves have seen to `met`.
 
         The packets of our own probes are subtracted. A probe that may still have been in flight is subtracted again by
         the next call, so the result errs on the low side, and a probe is never mistaken for the system's traffic.
         """
-        rules = self._nodes[node].tc_rules or HEALTHY
-        counts: Counter[Meter] = Counter()
-        for (link, device), leaf in (
-            await self._read_leaves(node, tc.rate_limited_peers(rules, node))
-        ).items():
-            before = self._last_readings.get((link, device))
-            if before is None or before.handle != leaf.handle or before.packets > leaf.packets:
-                before = tc.Leaf(leaf.handle, 0, 0)
-            self._last_readings[link, device] = leaf
-            counts[Meter(*link)] += leaf.packets - before.packets
-            if rule_of(rules, *link).loss:
-                counts[Meter(*link, effect="loss")] += leaf.drops - before.drops
+        counts = self._nodes[node].tree.counts
         for link, packets, _ in self._probes:
             counts.subtract({Meter(*link): packets, Meter(*link, effect="loss"): packets})
         self.met.update(+counts)
-
-    async def _remove_tree(self, node: str) -> None:
-        known = self._nodes[node]
-        known.tc_rules = None
-        await self._run_script(node, "".join(map(tc.heal_script, known.devices)))
-        known.has_tree, known.tc_rules = False, HEALTHY
+        counts.clear()
 
     # -- the receiver's queue
 
@@ -473,8 +427,7 @@ class Network:
         try:
             report = await self._ask_daemon(node)
         except NetworkError as error:
-            await self._close_daemon(node)
-            known.failure = error
+            known.state, known.chain_texts, known.failure = None, None, error
             raise
         known.needs_reading |= report.has_changed
         links = self._queue_links(node) if report.counts else {}
@@ -485,21 +438,15 @@ class Network:
 
     async def _ask_daemon(self, node: str) -> nfqueue.Report:
         known = self._nodes[node]
-        if known.daemon is None:
-            known.daemon = await self._start_helper(node, "splitbrain.nemesis.linux.nfqueue", node)
         state, texts = self._queue_state(node), self._chain_texts.get(node, {})
         request: nfqueue.State | None = None
         if texts != known.chain_texts:
             request = msgspec.structs.replace(state, chains=texts)
         elif state != known.state:
             request = state
-        answer = await known.daemon.ask(msgspec.json.encode(request).decode())
-        try:
-            report = msgspec.json.decode(answer, type=nfqueue.Report)
-        except msgspec.DecodeError:
-            raise NetworkError(f"the packet queue of {node} answered {answer or 'nothing'!r}") from None
+        answer = await self._helpers.ask(node, "queue", msgspec.json.encode(request).decode())
         known.state, known.chain_texts = state, texts
-        return report
+        return msgspec.json.decode(answer, type=nfqueue.Report)
 
     def _judge(self, node: str, sample: Sample, rules: Ruleset) -> None:
         """Record a frame that has reached a node past its queues as a leak, unless its link allowed that."""
@@ -527,61 +474,51 @@ class Network:
         return None
 
     async def _heal(self, node: str) -> None:
+        """Let the helpers remove their rules. A script does it for those that do not run, or fail."""
         known = self._nodes[node]
-        await self._close_daemon(node)
-        known.failure = None
+        had_chains = bool(known.chain_texts)
+        known.state = known.chain_texts = known.failure = None
+        has_daemon_ended_well = await self._helpers.end(node, "queue")
         if not known.devices:
             await self._read_interfaces_of(node)
-        # Rate limits need nothing but the tree, so a backend without them cannot have a tree to remove.
-        script = "".join(map(tc.heal_script, known.devices)) if self._backend.rate else ""
-        if self._has_queue:
+        script = ""
+        if self._backend.rate and not await self._remove_tree(node):
+            script += "".join(map(tc.heal_script, known.devices))
+        if self._has_queue and not (had_chains and has_daemon_ended_well):
             script += chains.heal_script()
-        known.tc_rules = None
-        await self._run_script(node, script)
-        known.has_tree, known.tc_rules = False, HEALTHY
+        known.tree = self._new_tree(node)
+        if script:
+            await self._reach.run(node, ["sh"], script)
 
-    # -- helpers and interfaces
-
-    async def _start_helper(self, node: str, module: str, *arguments: str) -> Conversation:
-        """Start one of our helper programs on a node, and make sure that it gets heartbeats."""
-        if self._heartbeat_task is None:
-            self._heartbeat_task = asyncio.create_task(self._send_heartbeats())
-        return await self._reach.talk(node, [self._python, "-m", module, *arguments])
-
-    async def _send_heartbeats(self) -> None:
-        while True:
-            await asyncio.sleep(prober.BEAT_S)
-            helpers = (*(node.daemon for node in self._nodes.values() if node.daemon), *self._probers.all)
-            await asyncio.gather(*(helper.beat() for helper in helpers), return_exceptions=True)
-
-    async def _close_daemon(self, node: str) -> None:
+    async def _remove_tree(self, node: str) -> bool:
+        """Return whether a node's running `tc` has removed its tree."""
         known = self._nodes[node]
-        daemon, known.daemon, known.state, known.chain_texts = known.daemon, None, None, None
-        if daemon:
-            await daemon.close()
+        if not self._helpers.has(node, "tc"):
+            return False
+        try:
+            await known.tree.read()
+            await known.tree.remove(known.devices)
+        except NetworkError:
+            return False
+        return True
+
+    # -- interfaces
 
     async def _read_interfaces(self) -> bool:
         """Read the interfaces that may have changed, and derive the chains. Return whether there were any."""
         nodes = [node for node in self._present_nodes() if self._nodes[node].needs_reading]
         if not nodes:
             return False
-        old_paths = self._paths
         try:
             await _gather_all(map(self._read_interfaces_of, nodes))
         finally:
             self._derive_chains()
-            # The filters of a tree name the old paths.
-            await _gather_all(
-                self._remove_tree(name)
-                for name, node in self._nodes.items()
-                if node.has_tree and (self._paths != old_paths or node.own_qdisc)
-            )
         return True
 
     async def _read_interfaces_of(self, node: str) -> None:
         """Read a node's interfaces. The first call after its start also finds its devices and its paths."""
         known = self._nodes[node]
-        output = await self._reach.run(node, ["sh"], interfaces.SCRIPT)
+        output = await self._reach.run(node, interfaces.COMMAND)
         try:
             found = interfaces.parse(output)
         except ValueError:
@@ -600,10 +537,7 @@ class Network:
             for other in self._nodes.values():
                 other.paths = [path for path in other.paths if path not in (*addresses, *ports)]
             known.paths = [*addresses, *ports]
-        known.interfaces, known.needs_reading = found, False
-        for device in known.devices:
-            if device in found.own_qdiscs:
-                known.own_qdisc = f"{found.own_qdiscs[device]} on {device}"
+        known.interfaces, known.needs_reading, known.needs_listing = found, False, True
 
     def _derive_chains(self) -> None:
         """Decide by what each node's packets are recognized. An address that several nodes have stands for none."""
@@ -631,94 +565,10 @@ class Network:
         """Return the further addresses of a node."""
         return tuple(path for path in self._nodes[node].paths[1:] if isinstance(path, str))
 
-    async def _run_script(self, node: str, script: str) -> None:
-        await self._reach.run(node, ["sh"], script)
-
 
 def _acts(rule: LinkRule) -> bool:
     """Whether a rule does anything to a real packet."""
     return bool(rule.blocked or rule.rate_kbit or rule.reset or rule.duplicate or tc.needs_netem(rule))
-
-
-class CommandReach:
-    """A `Reach` that adds a prefix to each command line, such as `docker exec -i NAME`."""
-
-    def __init__(self, command: Callable[[str, Sequence[str]], Sequence[str]]) -> None:
-        self._command = command
-
-    async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """Run a command and return its output; raise `NetworkError` if it fails."""
-        process = await self._start(node, argv)
-        try:
-            out, error = await asyncio.wait_for(process.communicate(stdin.encode()), ANSWER_S_MAX)
-        except TimeoutError:
-            raise NetworkError(f"{' '.join(argv)} on {node} took more than {ANSWER_S_MAX:g} s") from None
-        finally:
-            await finish(process)
-        if process.returncode:
-            raise NetworkError(f"{' '.join(argv)} on {node} failed: {error.decode().strip()}")
-        return out.decode()
-
-    async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
-        """Start a program that prints `ready` and then responds to lines."""
-        process = await self._start(node, argv)
-        conversation = _ProcessConversation(process)
-        try:
-            greeting = await conversation.read_line()
-        except asyncio.CancelledError:
-            await finish(process)
-            raise
-        if greeting != "ready":
-            await conversation.close()
-            raise NetworkError(f"{' '.join(argv)} on {node} did not start: {greeting or 'no answer'}")
-        return conversation
-
-    async def _start(
-        self, node: str, argv: Sequence[str], limit: int = LINE_BYTES_MAX
-    ) -> asyncio.subprocess.Process:
-        pipe, command = asyncio.subprocess.PIPE, self._command(node, argv)
-        try:
-            return await start(*command, stdin=pipe, stdout=pipe, stderr=pipe, limit=limit)
-        except OSError as error:
-            raise NetworkError(f"{command[0]}, by which {node} is reached, did not start: {error}") from error
-
-
-class _ProcessConversation:
-    """A `Conversation` over the standard input and output of a subprocess."""
-
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
-        self._process = process
-
-    async def ask(self, line: str) -> str:
-        assert self._process.stdin, "stdin was asked for as a pipe"
-        try:
-            self._process.stdin.write(f"{line}\n".encode())
-            await self._process.stdin.drain()
-        except ConnectionError:
-            return "nothing: it has ended"
-        return await self.read_line()
-
-    async def beat(self) -> None:
-        if self._process.stdin is not None and not self._process.stdin.is_closing():
-            self._process.stdin.write(b"\n")
-
-    async def read_line(self) -> str:
-        assert self._process.stdout, "stdout was asked for as a pipe"
-        try:
-            line = await asyncio.wait_for(self._process.stdout.readline(), ANSWER_S_MAX)
-        except TimeoutError:
-            return f"nothing within {ANSWER_S_MAX:g} s"
-        return line.decode().strip()
-
-    async def close(self) -> None:
-        if self._process.returncode is None:
-            try:
-                # With no input at all, communicate() would leave stdin open in Python 3.11.
-                await asyncio.wait_for(self._process.communicate(b""), ANSWER_S_MAX)
-            except TimeoutError:
-                pass
-            finally:
-                await finish(self._process)
 
 
 async def _gather_all(steps: Iterable[Awaitable[object]]) -> None:

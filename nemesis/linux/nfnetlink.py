@@ -19,7 +19,7 @@ MSG_PACKET, MSG_VERDICT, MSG_CONFIG = 3 << 8, 3 << 8 | 1, 3 << 8 | 2
 CFG_CMD, CFG_PARAMS, CFG_QUEUE_MAXLEN, CFG_MASK, CFG_FLAGS = 1, 2, 3, 4, 5
 CMD_BIND, CMD_UNBIND = 1, 2
 COPY_PACKET = 2
-FLAG_GSO = 1 << 2
+FLAG_FAIL_OPEN, FLAG_GSO = 1, 1 << 2
 ATTR_PACKET_HDR, ATTR_VERDICT_HDR, ATTR_DEVICE, ATTR_PAYLOAD = 1, 2, 5, 10
 DROP, ACCEPT = 0, 1
 
@@ -98,13 +98,21 @@ def configuration(queue_number: int, attributes: dict[int, bytes]) -> bytes:
     return _HEADER.pack(HEADER_BYTES + len(body), MSG_CONFIG, NLM_F_REQUEST | NLM_F_ACK, 0, 0) + body
 
 
-def bind(size_max: int) -> dict[int, bytes]:
-    """Return the configuration that binds a queue, limits its length, and accepts large (GSO) segments unsplit."""
+def bind() -> dict[int, bytes]:
+    """Return the configuration that binds a queue."""
+    return {CFG_CMD: struct.pack(">BBH", CMD_BIND, 0, socket.AF_INET)}
+
+
+def capacity(packets_max: int, *, passes_overflow: bool) -> dict[int, bytes]:
+    """Return the configuration that limits a queue's length, and accepts large (GSO) segments unsplit.
+
+    A packet that fits neither into the queue nor into the socket is dropped, or passes at once.
+    """
+    flags = FLAG_GSO | (FLAG_FAIL_OPEN if passes_overflow else 0)
     return {
-        CFG_CMD: struct.pack(">BBH", CMD_BIND, 0, socket.AF_INET),
-        CFG_QUEUE_MAXLEN: struct.pack(">I", size_max),
-        CFG_MASK: struct.pack(">I", FLAG_GSO),
-        CFG_FLAGS: struct.pack(">I", FLAG_GSO),
+        CFG_QUEUE_MAXLEN: struct.pack(">I", packets_max),
+        CFG_MASK: struct.pack(">I", FLAG_GSO | FLAG_FAIL_OPEN),
+        CFG_FLAGS: struct.pack(">I", flags),
     }
 
 

@@ -10,17 +10,19 @@ Invariants
     1. It is bound only to the queues that have a fault. The packets of all others stay in the kernel.
     2. The receiver delays packets. On the sender, a queued packet would still count as unsent for its socket, which
        throttles the sender far more than a slow link does.
-    3. A forgotten daemon leaves no node cut off. If it dies, packets pass. If its input ends or is silent for
-       `SILENCE_S`, it removes its chains and exits. An empty line is a heartbeat.
+    3. A forgotten daemon leaves no node cut off. If it dies, packets pass. If its input ends, it removes its chains
+       and exits.
     4. Neighbour discovery, MLD and IGMP always pass, as ARP does. Otherwise a one-way fault would cut both ways, and a
        sender would get errors where a real partition is silent.
     5. When a rule is removed, its waiting packets are released at once, in order.
+    6. If the daemon falls behind, packets that no rule could drop pass without their delay. All others are counted.
+    7. All fragments of a datagram share one fate (`nemesis.linux.fragments`).
 
 Protocol
-    Run as `python -m splitbrain.nemesis.linux.nfqueue`. Each line of JSON on standard input is a whole `State`,
+    `nemesis.linux.fork_server` starts it. Each line of JSON on standard input is a whole `State`,
 
         {"queues": {"23298": {"0": {"delay_ms": 50, "jitter_ms": 10}}}}
-    or `null`, which changes nothing. The response is a `Report` of the time since the previous one, or `error: ...`.
+    or `null`, which changes nothing. The response is a `Report` of the time since the previous one.
 
 The kernel copies only the headers of a packet to the daemon, unless a rule may duplicate, corrupt or reset it. Verdicts
 that are due together are sent in one system call.
@@ -33,8 +35,8 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import gc
 import heapq
+import math
 import os
 import select
 import signal
@@ -44,19 +46,21 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
+from typing import NamedTuple
 
 import msgspec
 
 from splitbrain.nemesis.jitter import correlated, extra_ms
 from splitbrain.nemesis.linux import chains, nfnetlink, packet
+from splitbrain.nemesis.linux.fragments import Datagrams
 from splitbrain.nemesis.linux.nfnetlink import ACCEPT, DROP, encode_verdict
-from splitbrain.nemesis.linux.prober import PROBE_PORT, SILENCE_S
+from splitbrain.nemesis.linux.prober import PROBE_PORT
 from splitbrain.nemesis.linux.witness import Sample, Witness
-from splitbrain.nemesis.target import LinkRule, deciding_port
+from splitbrain.nemesis.target import OVERFLOW, LinkRule, deciding_port
 
 QUEUE_PACKETS_MAX = 100_000
 VERDICTS_PER_CALL_MAX = 200
@@ -66,14 +70,15 @@ RECEIVE_BUFFER_BYTES = 8 << 20
 ANSWER_S_MAX = 5.0  # how long to wait for the kernel to acknowledge a configuration message
 BACKLOG_S_MAX = 2.0  # a link with a rate drops the packets that would wait longer
 SOURCES_MAX = 10_000
-NICENESS = -15
+#: For so long after a queue was bound, the first fragments of a datagram may have passed without it.
+BINDING_S = 0.1
+STATISTICS = Path("/proc/self/net/netfilter/nfnetlink_queue")
 # After a batch of packets, sleep this long to collect more: waking up for each packet costs three times as much.
 COALESCE_S = 0.0002
 # From the kernel's headers; the socket module does not have them.
 NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
-ADDRESS_EVENTS = (
-    0x1 | 0x10 | 0x100
-)  # the rtnetlink groups for changes of links, and of IPv4 and IPv6 addresses
+#: The rtnetlink groups for changes of links, and of IPv4 and IPv6 addresses.
+ADDRESS_EVENTS = 0x1 | 0x10 | 0x100
 
 
 class QueueError(RuntimeError):
@@ -122,6 +127,25 @@ class _Flow:
     busy_until_s: float = 0.0  # with a rate, when it has arrived completely
 
 
+class _Packet(NamedTuple):
+    """A packet that awaits its verdict. `device` is the index of the one on which it came, or 0 if unused."""
+
+    id: int
+    content: bytes
+    headers: packet.Headers
+    device: int
+
+
+@dataclass(slots=True)
+class _Binding:
+    """A queue number that the daemon is bound to."""
+
+    since_s: float
+    configuration: dict[int, bytes] = field(default_factory=dict)
+    datagrams: Datagrams[_Packet] = field(default_factory=Datagrams)
+    counted_drops: int = 0
+
+
 class Queue:
     """The waiting packets of all queue numbers, and the netlink socket from which they come.
 
@@ -139,7 +163,7 @@ class Queue:
         self._random = random
         self._rules: Mapping[int, Mapping[int, LinkRule]] = {}
         self._flows: dict[tuple[int, int], _Flow] = {}  # by queue and port
-        self._bound: dict[int, int] = {}  # for each queue that we are bound to, how many bytes it copies
+        self._bound: dict[int, _Binding] = {}
         #: A heap of (due time, sequence number, queue number, content, device). The content is an encoded verdict, or,
         #: if there is the index of a device, a duplicate that arrives there. A due time of 0.0 means at once.
         self._waiting: list[tuple[float, int, int, bytes, int | None]] = []
@@ -154,18 +178,25 @@ class Queue:
             (number, port): _Flow(rule) for number, by_port in rules.items() for port, rule in by_port.items()
         }
         for number, by_port in rules.items():
-            needs_payload = any(rule.duplicate or rule.corrupt or rule.reset for rule in by_port.values())
-            self._bind(number, 0xFFFF if needs_payload else packet.HEADERS_BYTES)
+            self._bind(number, list(by_port.values()))
         self._waiting = [
             (due_s if number in rules else 0.0, sequence, number, content, device)
             for due_s, sequence, number, content, device in self._waiting
         ]
         heapq.heapify(self._waiting)
         for number in self._bound.keys() - rules.keys():
-            self.receive()
-            self.release(time.monotonic())
-            self._configure(number, nfnetlink.unbind())
-            del self._bound[number]
+            self._unbind(number)
+
+    def count_overflow(self) -> None:
+        """Add the packets that the kernel has dropped, because they did not fit into a queue or into our socket."""
+        if not self._bound:
+            return
+        for line in STATISTICS.read_text(encoding="ascii").splitlines():
+            number, _, _, _, _, of_queue, of_socket, *_ = map(int, line.split())
+            binding = self._bound.get(number)
+            if binding is not None and of_queue + of_socket > binding.counted_drops:
+                self.counts[number, 0, OVERFLOW] += of_queue + of_socket - binding.counted_drops
+                binding.counted_drops = of_queue + of_socket
 
     def wait_s(self) -> float:
         """Return the time until the next packet is due, at most `POLL_S_MAX`."""
@@ -188,6 +219,9 @@ class Queue:
 
     def release(self, now_s: float) -> None:
         """Send the verdicts and duplicates that are due."""
+        for number, binding in self._bound.items():
+            for packets in binding.datagrams.expired(now_s if number in self._rules else math.inf):
+                self._schedule(number, packets)
         waiting = self._waiting
         verdicts: list[bytes] = []
         while waiting and waiting[0][0] <= now_s:
@@ -202,7 +236,7 @@ class Queue:
 
     def close(self) -> None:
         """Release all waiting packets, and close the sockets."""
-        self.release(float("inf"))
+        self.set_rules({})
         for open_socket in (self.socket, *self._raw_sockets.values()):
             open_socket.close()
 
@@ -217,50 +251,72 @@ class Queue:
             return
         if len(self.sources) < SOURCES_MAX:
             self.sources.add(headers.source)
-        port = deciding_port(self._rules.get(number, {}), headers.ports)
+        device = 0
+        if headers.fragment is not None or len(content) >= headers.size_bytes:
+            device = int.from_bytes(nfnetlink.attribute(self._buffer, start, end, nfnetlink.ATTR_DEVICE))
+        packets = [_Packet(packet_id, content, headers, device)]
+        if (fragment := headers.fragment) is not None:
+            # A broadcast may arrive on several devices.
+            fragment = fragment._replace(datagram=fragment.datagram + device.to_bytes(4))
+            if self._may_complete(number, fragment):
+                packets = self._bound[number].datagrams.add(fragment, packets[0], time.monotonic())
+        if packets:
+            self._schedule(number, packets)
+
+    def _may_complete(self, number: int, fragment: packet.Fragment) -> bool:
+        """Whether the other fragments of a datagram will come through this queue too."""
+        binding = self._bound[number]
+        has_seen_start = fragment.offset == 0 or binding.datagrams.holds(fragment)
+        return has_seen_start or time.monotonic() > binding.since_s + BINDING_S
+
+    def _schedule(self, number: int, packets: Sequence[_Packet]) -> None:
+        """Find the rule for the packets of one datagram, and apply it."""
+        ports = packets[0].headers.ports
+        port = deciding_port(self._rules.get(number, {}), ports)
         flow = self._flows.get((number, port))
-        if (
-            flow is None
-        ):  # only other ports have a rule, or it was removed while the packet was on its way to us
-            self._push(0.0, number, encode_verdict(number, packet_id, ACCEPT))
+        if flow is None:  # only other ports have a rule, or it was removed meanwhile
+            self._decide(0.0, number, packets, ACCEPT)
             return
-        effects = self._apply(flow, number, packet_id, content, headers.size_bytes)
+        effects = self._apply(flow, number, packets)
         if "duplicate" in effects:
-            device = int.from_bytes(
-                nfnetlink.attribute(self._buffer, start, end, nfnetlink.ATTR_DEVICE), "big"
-            )
-            self._push(time.monotonic() + self._delay_s(flow), number, content, device)
-        if PROBE_PORT not in headers.ports:
+            due_s = time.monotonic() + self._delay_s(flow)
+            for one in packets:
+                self._push(due_s, number, one.content, one.device)
+        if PROBE_PORT not in ports:
             for effect in ("", *effects):
                 self.counts[number, port, effect] += 1
 
-    def _apply(self, flow: _Flow, number: int, packet_id: int, content: bytes, size_bytes: int) -> list[str]:
-        """Schedule the verdict for a packet, and return the random effects that it has drawn."""
+    def _apply(self, flow: _Flow, number: int, packets: Sequence[_Packet]) -> list[str]:
+        """Schedule the verdicts for a datagram, and return the random effects that it has drawn."""
         rule, now_s, random = flow.rule, time.monotonic(), self._random.random
         if rule.blocked or flow.busy_until_s > now_s + BACKLOG_S_MAX:
-            self._push(0.0, number, encode_verdict(number, packet_id, DROP))
+            self._decide(0.0, number, packets, DROP)
             return []
         if rule.loss and self._is_lost(flow):
-            self._push(0.0, number, encode_verdict(number, packet_id, DROP))
+            self._decide(0.0, number, packets, DROP)
             return ["loss"]
-        effects, replacement = [], b""
-        if (
-            len(content) >= size_bytes
-        ):  # else it was queued for an earlier rule, which needed only its headers
-            if rule.reset and random() < rule.reset and (replacement := packet.as_reset(content)):
+        effects, replacement, first = [], b"", packets[0]
+        # It may have been queued for an earlier rule, which needed only its headers.
+        if len(first.content) >= first.headers.size_bytes:
+            if rule.reset and random() < rule.reset and (replacement := packet.as_reset(first.content)):
                 effects.append("reset")
             elif rule.corrupt and random() < rule.corrupt:
-                replacement = packet.with_bit_flipped(content, random())
+                replacement = packet.with_bit_flipped(first.content, random())
             if rule.duplicate and random() < rule.duplicate:
                 effects.append("duplicate")
         if rule.rate_kbit:
-            now_s = flow.busy_until_s = max(now_s, flow.busy_until_s) + size_bytes * 8 / (
-                1000 * rule.rate_kbit
-            )
-        self._push(
-            now_s + self._delay_s(flow), number, encode_verdict(number, packet_id, ACCEPT, replacement)
-        )
+            bits = 8 * sum(one.headers.size_bytes for one in packets)
+            now_s = flow.busy_until_s = max(now_s, flow.busy_until_s) + bits / (1000 * rule.rate_kbit)
+        self._decide(now_s + self._delay_s(flow), number, packets, ACCEPT, replacement)
         return effects
+
+    def _decide(
+        self, due_s: float, number: int, packets: Sequence[_Packet], decision: int, replacement: bytes = b""
+    ) -> None:
+        """Schedule the same verdict for each packet. The first may get another content."""
+        for one in packets:
+            self._push(due_s, number, encode_verdict(number, one.id, decision, replacement))
+            replacement = b""
 
     def _is_lost(self, flow: _Flow) -> bool:
         """Decide whether to drop a packet. With probability `loss_correlation`, it shares the previous one's fate."""
@@ -309,11 +365,30 @@ class Queue:
             else:  # the route is that of this address, whatever the header says, so a broadcast stays here too
                 raw.sendto(copy, (self.address, 0))
 
-    def _bind(self, number: int, size_bytes: int) -> None:
-        if self._bound.get(number) != size_bytes:
-            binding = {} if number in self._bound else nfnetlink.bind(QUEUE_PACKETS_MAX)
-            self._configure(number, binding | nfnetlink.copy_mode(size_bytes))
-            self._bound[number] = size_bytes
+    def _bind(self, number: int, rules: Sequence[LinkRule]) -> None:
+        needs_payload = any(rule.duplicate or rule.corrupt or rule.reset for rule in rules)
+        may_drop = any(rule.blocked or rule.loss or rule.rate_kbit for rule in rules)
+        configuration = nfnetlink.copy_mode(0xFFFF if needs_payload else packet.HEADERS_BYTES)
+        configuration |= nfnetlink.capacity(QUEUE_PACKETS_MAX, passes_overflow=not may_drop)
+        if number not in self._bound:
+            self._bound[number] = _Binding(time.monotonic(), configuration)
+            self._configure(number, nfnetlink.bind() | configuration)
+        elif configuration != self._bound[number].configuration:
+            self._bound[number].configuration = configuration
+            self._configure(number, configuration)
+
+    def _unbind(self, number: int) -> None:
+        """Give a queue up. The kernel drops what is still in it, so first let new packets pass it, and empty it."""
+        self._drain()  # or they would overtake all that wait
+        self._configure(number, nfnetlink.capacity(0, passes_overflow=True))
+        self._drain()
+        self.count_overflow()
+        self._configure(number, nfnetlink.unbind())
+        del self._bound[number]
+
+    def _drain(self) -> None:
+        self.receive(QUEUE_PACKETS_MAX)
+        self.release(time.monotonic())
 
     def _configure(self, number: int, attributes: dict[int, bytes]) -> None:
         """Send one configuration message and wait for its acknowledgement, handling any packets that arrive first."""
@@ -383,16 +458,12 @@ class Daemon:
         self._has_reported = False
         self._pending = b""  # the incomplete last line of the input
         self._installed: set[str] = set()  # the iptables commands that have our chains
-        self._last_input_s = time.monotonic()
 
     def serve(self) -> None:
-        """Run until standard input ends or falls silent, or SIGTERM comes; then remove the rules and free packets."""
+        """Run until standard input ends or SIGTERM comes; then release the packets, and remove the chains."""
         stdin, frames = sys.stdin.fileno(), self._witness.socket
-        os.set_blocking(stdin, False)
-        # This code creates no reference cycles, and a collection would add unwanted jitter.
-        gc.disable()
         try:
-            while time.monotonic() - self._last_input_s <= SILENCE_S:
+            while True:
                 had_packets = False
                 if (queue := self._queue) is None:
                     ready, _, _ = select.select([frames, stdin], [], [], POLL_S_MAX)
@@ -407,27 +478,24 @@ class Daemon:
                 if had_packets:
                     time.sleep(COALESCE_S)
         finally:
-            if self._installed:
-                _run(["sh", "-c", chains.heal_script()])
-            if self._queue is not None:
-                self._queue.receive()
-                self._queue.close()
+            try:
+                if self._queue is not None:
+                    self._queue.close()
+            finally:
+                if self._installed:
+                    _run(["sh", "-c", chains.heal_script()])
 
     def _read_requests(self, stdin: int) -> bool:
         """Respond to each complete line. Return False at the end of the input."""
         data = os.read(stdin, 1 << 16)
-        self._last_input_s = time.monotonic()
         *lines, self._pending = (self._pending + data).split(b"\n")
-        for line in filter(None, lines):
-            try:
-                state: State | None = msgspec.json.decode(line, type=State | None)
-                report = self._report()
-                if state is not None:
-                    self._set_state(state)
-                self._witness.restart(is_watching=self._state.is_watching, open_ports=self._state.open_ports)
-                print(msgspec.json.encode(report).decode(), flush=True)  # noqa: T201 - the answer of the protocol
-            except (QueueError, OSError, msgspec.DecodeError) as error:
-                print(f"error: {str(error).replace(chr(10), ' ')}", flush=True)  # noqa: T201
+        for line in lines:
+            state: State | None = msgspec.json.decode(line, type=State | None)
+            report = self._report()
+            if state is not None:
+                self._set_state(state)
+            self._witness.restart(is_watching=self._state.is_watching, open_ports=self._state.open_ports)
+            print(msgspec.json.encode(report).decode(), flush=True)  # noqa: T201 - the answer of the protocol
         return bool(data)
 
     def _report(self) -> Report:
@@ -437,6 +505,7 @@ class Daemon:
         counts, sources = [], set[bytes]()
         if (queue := self._queue) is not None:
             queue.receive(QUEUE_PACKETS_MAX)
+            queue.count_overflow()
             counts = [(*key, count) for key, count in queue.counts.items()]
             sources, queue.sources, queue.counts = queue.sources, set(), Counter()
         queued = set(map(packet.address_text, sources | self._earlier_sources))
@@ -476,16 +545,9 @@ class Daemon:
 
 def _run(argv: Iterable[str], stdin: str = "") -> None:
     command = list(argv)
-    path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
     try:
         done = subprocess.run(  # noqa: S603 - fixed commands, addresses checked by iptables
-            command,
-            input=stdin,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=30,
-            env=os.environ | {"PATH": path},
+            command, input=stdin, capture_output=True, text=True, check=False, timeout=30
         )
     except FileNotFoundError as error:
         raise QueueError(f"{command[0]} not found; on Debian: apt-get install iptables") from error
@@ -493,31 +555,26 @@ def _run(argv: Iterable[str], stdin: str = "") -> None:
         raise QueueError(f"{' '.join(command)}: {done.stderr.strip()}")
 
 
-def main() -> int:
-    """Run `python -m splitbrain.nemesis.linux.nfqueue [SEED]`; with `--check`, only test that a queue can be bound."""
+def serve(seed: str) -> None:
+    """Run the daemon on standard input and output."""
 
     def stop(_signal: int, _frame: object) -> None:
-        raise SystemExit(0)
+        raise SystemExit
 
     signal.signal(signal.SIGTERM, stop)
-    signal.signal(signal.SIGINT, stop)
+    Daemon(Random(seed)).serve()
+
+
+def check() -> None:
+    """Test whether the daemon works on this machine, and exit with a message if not."""
     try:
-        if sys.argv[1:] == ["--check"]:
-            queue = _open_queue(Random())
-            queue.set_rules({chains.FIRST_QUEUE - 1: {0: LinkRule(duplicate=1.0)}})
-            Witness().socket.close()
-            queue.close()
-            return 0
-        with contextlib.suppress(PermissionError):  # on a busy machine a late verdict is a longer delay
-            os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
-        daemon = Daemon(Random(sys.argv[1] if len(sys.argv) > 1 else "splitbrain"))
-        print("ready", flush=True)  # noqa: T201 - the greeting of the protocol
-        daemon.serve()
+        queue = _open_queue(Random())
+        queue.set_rules({chains.FIRST_QUEUE - 1: {0: LinkRule(duplicate=1.0)}})
+        Witness().socket.close()
+        queue.close()
     except (OSError, QueueError) as error:
-        print(f"error: {error}", flush=True)  # noqa: T201
-        return 1
-    return 0
+        sys.exit(f"error: {error}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    check()

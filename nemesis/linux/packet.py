@@ -27,6 +27,15 @@ _LINK_CONTROL_TYPES = frozenset((*range(130, 138), 143))
 _PORTS = struct.Struct(">HH")
 
 
+class Fragment(NamedTuple):
+    """The part of a datagram's payload that one packet carries. `datagram` is the same for all its fragments."""
+
+    datagram: bytes
+    offset: int
+    size_bytes: int
+    is_last: bool
+
+
 class Headers(NamedTuple):
     """The fields of a packet's headers.
 
@@ -43,7 +52,7 @@ class Headers(NamedTuple):
     payload_at: int
     size_bytes: int
     hop_limit: int
-    is_fragment: bool
+    fragment: Fragment | None
     ports: tuple[int, ...]
     is_link_control: bool
 
@@ -95,16 +104,19 @@ def parse(packet: bytes) -> Headers | None:
             ports = _PORTS.unpack_from(packet, at)
         elif protocol == ICMPV6:
             is_link_control = packet[at] in _LINK_CONTROL_TYPES
-    is_fragment = bool(fragment_offset or has_more_fragments)
-    return Headers(
-        source, destination, protocol, at, size_bytes, hop_limit, is_fragment, ports, is_link_control
-    )
+    fragment = None
+    if fragment_offset or has_more_fragments:
+        # The ID is in the last bytes of IPv6's fragment header. That of IPv4 counts for each protocol.
+        identity = packet[at - 4 : at] if len(source) == 16 else packet[4:6] + packet[9:10]
+        datagram = source + destination + identity
+        fragment = Fragment(datagram, 8 * fragment_offset, size_bytes - at, not has_more_fragments)
+    return Headers(source, destination, protocol, at, size_bytes, hop_limit, fragment, ports, is_link_control)
 
 
 def with_checksum(packet: bytes) -> bytes:
     """Return a packet with its TCP or UDP checksum recomputed. Fragments and other protocols already have theirs."""
     headers = parse(packet)
-    if headers is None or headers.is_fragment or headers.protocol not in CHECKSUM_AT:
+    if headers is None or headers.fragment or headers.protocol not in CHECKSUM_AT:
         return packet
     segment, offset = bytearray(packet[headers.payload_at :]), CHECKSUM_AT[headers.protocol]
     if len(segment) < offset + 2:
@@ -148,7 +160,7 @@ def as_reset(packet: bytes) -> bytes:
     if (
         headers is None
         or headers.protocol != TCP
-        or headers.is_fragment
+        or headers.fragment
         or len(packet) < headers.payload_at + 20
     ):
         return b""

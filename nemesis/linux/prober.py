@@ -2,35 +2,27 @@
 
 Each time is one round trip: the first packet and its response. A refused connection counts too, and no data is sent.
 
-Run as `python -m splitbrain.nemesis.linux.prober` on the node. Each line of JSON on standard input is a request,
+`nemesis.linux.fork_server` starts it on the node. Each line of JSON on standard input is a request,
 
     {"address": "10.91.0.2", "port": 7000, "count": 3, "timeout_ms": 400}
 
-and its response is a list of milliseconds, with null for a timeout. All connections are opened concurrently. The
-program exits when its input ends or is silent for `SILENCE_S`, since a broken connection to the harness may never
-close the input. To keep it running, the harness sends an empty line as a heartbeat.
+and its response is a list of milliseconds, with null for a timeout. All connections are opened concurrently.
 """
 
 from __future__ import annotations
 
 import errno
 import itertools
-import os
 import select
 import socket
 import sys
 import time
-from collections.abc import Iterator
 
 import msgspec
-
-from splitbrain._open_files import raise_limit
 
 #: The port to which probes connect. Nothing listens there, so a probe is one packet each way, unseen by the system.
 PROBE_PORT = 4
 COUNT_MAX = 100
-SILENCE_S = 30.0
-BEAT_S = 5.0  # the interval of the harness's heartbeats
 #: The results of `connect` that show a response from the peer.
 _ANSWERED = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 
@@ -54,9 +46,8 @@ def probe(request: ProbeRequest) -> list[float | None]:
     for number, address in itertools.product(range(len(took_ms)), (request.address, *request.aliases)):
         sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         sock.setblocking(False)
-        if (
-            request.port != PROBE_PORT and request.count == 1
-        ):  # by this port, the queue tells a probe from the system
+        if request.port != PROBE_PORT and request.count == 1:
+            # By this port, the queue tells a probe from the system.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             sock.bind(("", PROBE_PORT))
         start_s = time.monotonic()
@@ -82,26 +73,8 @@ def probe(request: ProbeRequest) -> list[float | None]:
     return took_ms
 
 
-def read_lines(source: int) -> Iterator[bytes]:
-    """Yield the non-empty lines from a file descriptor, until it ends or is silent for `SILENCE_S`."""
-    pending = b""
-    while select.select([source], [], [], SILENCE_S)[0] and (part := os.read(source, 1 << 16)):
-        *lines, pending = (pending + part).split(b"\n")
-        yield from filter(None, lines)
-
-
-def main() -> int:
-    """Respond to requests until the input ends or falls silent."""
-    raise_limit()  # each probe of a request has a socket
-    print("ready", flush=True)  # noqa: T201 - the greeting of the protocol
-    for line in read_lines(sys.stdin.fileno()):
-        try:
-            answer = msgspec.json.encode(probe(msgspec.json.decode(line, type=ProbeRequest))).decode()
-        except (OSError, msgspec.DecodeError) as error:
-            answer = f"error: {str(error).replace(chr(10), ' ')}"
-        print(answer, flush=True)  # noqa: T201 - the answer of the protocol
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def serve() -> None:
+    """Respond to requests until the input ends."""
+    for line in sys.stdin:
+        took_ms = probe(msgspec.json.decode(line, type=ProbeRequest))
+        print(msgspec.json.encode(took_ms).decode(), flush=True)  # noqa: T201 - the answer of the protocol

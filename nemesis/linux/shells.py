@@ -1,4 +1,4 @@
-"""Runs commands on a node through a persistent shell, so that each change of rules avoids entering the node again.
+"""Runs commands on a node through a persistent shell, so that no command has to enter the node again.
 
 That saves two process starts with nsenter, and half a second with `docker exec`.
 
@@ -16,17 +16,19 @@ import signal
 import uuid
 from collections.abc import Callable, Sequence
 
-from splitbrain.nemesis.linux import network, tree
-from splitbrain.nemesis.linux.network import CommandReach, NetworkError
-
-LINE_BYTES_MAX = 16 << 20
+from splitbrain.nemesis.linux import reach, tree
+from splitbrain.nemesis.linux.reach import CommandReach, NetworkError
 
 
 class ShellReach(CommandReach):
-    """A way to run commands on nodes (a `network.Reach`) that keeps one shell running on each node."""
+    """A way to run commands on nodes that keeps one shell running on each node."""
 
-    def __init__(self, command: Callable[[str, Sequence[str]], Sequence[str]]) -> None:
-        super().__init__(command)
+    def __init__(
+        self,
+        command: Callable[[str, Sequence[str]], Sequence[str]],
+        namespace_of: Callable[[str], str] = lambda _node: "",
+    ) -> None:
+        super().__init__(command, namespace_of)
         self._shells: dict[str, asyncio.subprocess.Process] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self._marker = f"end-{uuid.uuid4().hex}"
@@ -35,12 +37,12 @@ class ShellReach(CommandReach):
         """Run a command and return its output; raise `NetworkError` if it fails."""
         async with self._locks.setdefault(node, asyncio.Lock()):
             try:
-                async with asyncio.timeout(network.ANSWER_S_MAX):
+                async with asyncio.timeout(reach.ANSWER_S_MAX):
                     code, out, stderr = await self._execute(node, argv, stdin)
             except TimeoutError:
                 await self._end_shell(node)
                 raise NetworkError(
-                    f"{' '.join(argv)} on {node} took more than {network.ANSWER_S_MAX:g} s"
+                    f"{' '.join(argv)} on {node} took more than {reach.ANSWER_S_MAX:g} s"
                 ) from None
             except (OSError, asyncio.IncompleteReadError) as error:
                 await self._end_shell(node)
@@ -57,7 +59,7 @@ class ShellReach(CommandReach):
         """Send a command to the node's shell, and return its exit code, output and error output."""
         shell = self._shells.get(node)
         if shell is None or shell.returncode is not None:
-            shell = self._shells[node] = await self._start(node, ["sh"], limit=LINE_BYTES_MAX)
+            shell = self._shells[node] = await self._start(node, ["sh"])
         assert shell.stdin, "a pipe was asked for"
         assert shell.stdout, "a pipe was asked for"
         assert shell.stderr, "a pipe was asked for"

@@ -1,11 +1,11 @@
-"""Translates a `Ruleset` into `tc` commands for the sending node. `nemesis.linux.network` runs them.
+"""Translates a `Ruleset` into `tc` commands for the sending node. `nemesis.linux.trees` runs them.
 
-A *batch* is a list of such commands, as input for `tc -batch`. A *script* is a shell script that runs batches.
+A *batch* is a list of such commands, as input for `tc -batch`.
 
 The root qdisc is an htb without a default class. Each peer has a class (`5b:10` and up, in the order of the peers) and
-a u32 filter on its address; together these are the "skeleton". The leaf qdisc below the class implements the fault:
+a u32 filter on its address. The leaf qdisc below the class implements the fault:
 
-    healthy              pfifo
+    healthy              pfifo, or a netem that does nothing
     blocked              blackhole, which drops packets without an error for the sender
     anything else        netem, if the kernel has it; `is_beyond_netem` has the exceptions
 
@@ -16,18 +16,20 @@ mean, and the other half is the deviation.
 Invariants
     1. Only traffic to the addresses of peers is shaped. Clients and control connections take the root's direct path.
        Multicast does too, since a sender cannot withhold it from only some nodes; the receiver's queue handles it.
-    2. A device's state can be written as a whole, and idempotently. The skeleton is the same for every ruleset, and
+    2. A device's state can be written as a whole, and idempotently. The filters are the same for every ruleset, and
        leaves and rates are replaced in place. So changing one link never opens another, even for a moment.
     3. Only our own root qdisc, which has the handle `5b:`, is ever removed.
-    4. netem keeps the settings that a change leaves out, such as corruption or a jitter distribution. So the handle of
-       a netem leaf encodes which settings it has: a rule with other settings gets a new leaf, in one step.
+    4. A leaf that is replaced drops the packets that it delays. So a netem leaf is only changed, even by a heal.
+    5. netem keeps the settings that a change leaves out, but for loss and reordering. So each change states
+       the corruption. A jitter distribution cannot be taken back: the handle of a leaf encodes it, and a jitter with
+       another one gets a new leaf.
 
 >>> rules = Ruleset({("n1", "n2"): LinkRule(blocked=True), ("n1", "n3"): LinkRule(delay_ms=50)})
->>> print(leaves(rules, "n1", {"n2": "10.0.0.2", "n3": "10.0.0.3"}, "eth0"), end="")
+>>> print(leaves(rules, "n1", {"n2": "10.0.0.2", "n3": "10.0.0.3"}, "eth0", {}), end="")
 class replace dev eth0 parent 5b: classid 5b:10 htb rate 10gbit quantum 60000
 qdisc replace dev eth0 parent 5b:10 blackhole
 class replace dev eth0 parent 5b: classid 5b:11 htb rate 10gbit quantum 60000
-qdisc replace dev eth0 parent 5b:11 handle 1011: netem limit 100000 delay 50ms 0ms
+qdisc replace dev eth0 parent 5b:11 handle 1011: netem limit 100000 delay 50ms 0ms corrupt 0%
 """
 
 from __future__ import annotations
@@ -42,10 +44,13 @@ from splitbrain.nemesis.jitter import netem_loss, without_exponent
 from splitbrain.nemesis.target import Distribution, LinkRule, Ruleset
 
 HANDLE = "5b:"
-FAULT_LEAVES = ("blackhole", "netem")  # the qdiscs that implement faults
+#: Ends a batch with one line of output. A tc before 5.2 runs a command only when it has read the next line.
+LISTING = "qdisc show\n"
+#: The handles of the qdiscs that the kernel has chosen itself, of ours, and of the one for incoming packets.
+_HARMLESS_HANDLES = ("0:", HANDLE, "ffff:")
 NETEM_FIELDS = ("delay_ms", "jitter_ms", "loss", "reorder", "corrupt")
 FIRST_CLASS, CLASSES_MAX = 0x10, 0x100  # the class number of the first peer, and the limit on class numbers
-FIRST_NETEM = 0x1000  # the lowest handle of a netem leaf; see `_handle`
+FIRST_NETEM = 0x1000  # the lowest handle of a netem leaf; see `_netem_handle`
 RATE_UNLIMITED = "10gbit"
 RATE_UNLIMITED_KBIT = 10_000_000
 RATE_BIT_MIN = 8  # htb counts bytes, and rejects a rate below one byte per second
@@ -73,9 +78,14 @@ def is_beyond_netem(rule: LinkRule) -> bool:
     return bool(is_too_long or rule.delay_correlation or rule.duplicate)
 
 
-def skeleton(node: str, peers: Peers, device: str, open_ports: Sequence[int] = ()) -> str:
-    """Return the batch that sets up the root, classes and filters on a device that lacks them, with healthy links."""
-    lines = [f"qdisc add dev {device} root handle {HANDLE} htb default 0"]
+def root(device: str) -> str:
+    """Return the batch that gives a device our root qdisc. It fails if the device has one of its own."""
+    return f"qdisc add dev {device} root handle {HANDLE} htb default 0\n"
+
+
+def filters(node: str, peers: Peers, device: str, open_ports: Sequence[int] = ()) -> str:
+    """Return the batch that replaces all filters, on a device that has the `leaves`."""
+    lines = [f"filter del dev {device} parent {HANDLE}"]
     lines += [
         f"filter add dev {device} parent {HANDLE} protocol ip prio 1 u32 match ip protocol 6 0xff "
         f"match ip {end} {port} 0xffff flowid {HANDLE}"
@@ -91,7 +101,6 @@ def skeleton(node: str, peers: Peers, device: str, open_ports: Sequence[int] = (
             for kind in NEIGHBOR_DISCOVERY
         ]
     for classid, _, targets in _classes(node, peers):
-        lines.append(f"class add dev {device} parent {HANDLE} classid {classid} {_class_options(LinkRule())}")
         lines += [
             f"filter add dev {device} parent {HANDLE} {match} flowid {classid}"
             for target in targets
@@ -100,49 +109,29 @@ def skeleton(node: str, peers: Peers, device: str, open_ports: Sequence[int] = (
     return "".join(f"{line}\n" for line in lines)
 
 
-def leaves(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
-    """Return the batch that applies these rules to a device that has the skeleton."""
+def leaves(rules: Ruleset, node: str, peers: Peers, device: str, netems: Mapping[str, str]) -> str:
+    """Return the batch that applies these rules to a device that has the root, and these `netem_handles`."""
     lines: list[str] = []
     for classid, peer, _ in _classes(node, peers):
         rule = rules.links.get((node, peer), LinkRule())
         lines += [
             f"class replace dev {device} parent {HANDLE} classid {classid} {_class_options(rule)}",
-            f"qdisc replace dev {device} parent {classid} {_handle(rule, classid)}{_leaf_options(rule)}",
+            f"qdisc replace dev {device} parent {classid} {_leaf_options(rule, classid, netems)}",
         ]
     return "".join(f"{line}\n" for line in lines)
 
 
-def script(rules: Ruleset, node: str, peers: Peers, device: str, open_ports: Sequence[int] = ()) -> str:
-    """Return a shell script that applies these rules to a device in any state, or fails with tc's error."""
-    return (
-        "set -e\n"
-        f"tc qdisc show dev {device} root | grep -q 'qdisc htb {HANDLE} root' || tc -batch - <<'END'\n"
-        f"{skeleton(node, peers, device, open_ports)}END\n"
-        f"tc -batch - <<'END'\n{leaves(rules, node, peers, device)}END\n"
-    )
-
-
-def changed_leaves(before: Ruleset, rules: Ruleset, node: str, peers: Peers, device: str) -> str:
+def changed_leaves(
+    before: Ruleset, rules: Ruleset, node: str, peers: Peers, device: str, netems: Mapping[str, str]
+) -> str:
     """Return the part of `leaves` that a device needs which has the rules `before`."""
-    known = set(leaves(before, node, peers, device).splitlines(keepends=True))
-    lines = leaves(rules, node, peers, device).splitlines(keepends=True)
+    known = set(leaves(before, node, peers, device, netems).splitlines(keepends=True))
+    lines = leaves(rules, node, peers, device, netems).splitlines(keepends=True)
     return "".join(line for line in lines if line not in known)
 
 
-def rate_limited_peers(rules: Ruleset, node: str) -> frozenset[str]:
-    """Return the peers whose link has only a bandwidth limit.
-
-    Such a link keeps its healthy leaf, so that leaf's packet counter also includes traffic from before the fault.
-    """
-    return frozenset(
-        dst
-        for (src, dst), rule in rules.links.items()
-        if src == node and rule.rate_kbit and not (rule.blocked or needs_netem(rule))
-    )
-
-
 def heal_script(device: str) -> str:
-    """Return a shell script that removes our root qdisc, if it exists."""
+    """Return a shell script that removes our root qdisc, if it exists. This needs no helper on the node."""
     return (
         f"if tc qdisc show dev {device} root | grep -q 'qdisc htb {HANDLE} root'; then\n"
         f"  tc qdisc del dev {device} root\n"
@@ -150,40 +139,67 @@ def heal_script(device: str) -> str:
     )
 
 
-class Leaf(NamedTuple):
-    """The numbers of packets that a leaf qdisc has seen, and dropped. A leaf with a new handle counts from zero."""
+class Qdisc(msgspec.Struct, frozen=True):
+    """One qdisc in the output of `LISTING`.
 
-    handle: str
-    packets: int
-    drops: int
-
-
-def parse_packet_counts(
-    output: str, node: str, peers: Peers, limited_peers: frozenset[str]
-) -> dict[str, Leaf]:
-    """Parse the output of `tc -s -j qdisc show` into the counters of the faulty or rate-limited leaves, by peer.
-
-    >>> output = '[{"kind": "blackhole", "handle": "8:", "parent": "5b:10", "packets": 0, "drops": 7}]'
-    >>> parse_packet_counts(output, "a", {"a": "", "b": ""}, frozenset())
-    {'b': Leaf(handle='8:', packets=7, drops=7)}
+    Attributes:
+        packets, drops: how many packets it has sent on, and dropped.
+        qlen: how many it holds.
     """
-    peer_of = {classid: peer for classid, peer, _ in _classes(node, peers)}
-    counts: dict[str, Leaf] = {}
-    for qdisc in msgspec.json.decode(output, type=list[_QdiscStats]):
-        peer = peer_of.get(qdisc.parent)
-        if peer is not None and (qdisc.kind in FAULT_LEAVES or peer in limited_peers):
-            counts[peer] = Leaf(qdisc.handle, qdisc.packets + qdisc.drops, qdisc.drops)
-    return counts
-
-
-class _QdiscStats(msgspec.Struct):
-    """The relevant fields of one qdisc in the output of `tc -s -j`."""
 
     kind: str
-    handle: str = ""
+    dev: str = ""
+    handle: str = "0:"
     parent: str = ""
     packets: int = 0
     drops: int = 0
+    qlen: int = 0
+
+
+class LeafKey(NamedTuple):
+    """The place of a leaf in a node's tree."""
+
+    peer: str
+    device: str
+
+
+def parse_listing(output: str) -> list[Qdisc]:
+    """Parse the output of `LISTING`, or raise `ValueError`."""
+    return msgspec.json.decode(output, type=list[Qdisc])
+
+
+def leaves_in(qdiscs: Sequence[Qdisc], node: str, peers: Peers) -> dict[LeafKey, Qdisc]:
+    """Return those of a node's qdiscs that are leaves of ours."""
+    peer_of = {classid: peer for classid, peer, _ in _classes(node, peers)}
+    return {LeafKey(peer_of[qdisc.parent], qdisc.dev): qdisc for qdisc in qdiscs if qdisc.parent in peer_of}
+
+
+def netem_handles(qdiscs: Sequence[Qdisc], device: str) -> dict[str, str]:
+    """Return the handle of each netem on a device, by its class."""
+    return {qdisc.parent: qdisc.handle for qdisc in qdiscs if qdisc.kind == "netem" and qdisc.dev == device}
+
+
+def has_root(qdiscs: Sequence[Qdisc], device: str) -> bool:
+    """Whether a device has our root qdisc."""
+    return any(_is_our_root(qdisc) and qdisc.dev == device for qdisc in qdiscs)
+
+
+def removal(qdiscs: Sequence[Qdisc], devices: Sequence[str]) -> str:
+    """Return the batch that removes our root qdisc from those of the devices that have it."""
+    return "".join(f"qdisc del dev {device} root\n" for device in devices if has_root(qdiscs, device))
+
+
+def own_qdisc(qdiscs: Sequence[Qdisc], devices: Sequence[str]) -> str:
+    """Name a qdisc that a node itself has set up on one of the devices, such as `tbf 7: on eth0`; or return ""."""
+    for qdisc in qdiscs:
+        is_harmless = qdisc.handle in _HARMLESS_HANDLES or qdisc.parent.startswith(HANDLE)
+        if qdisc.dev in devices and not is_harmless:
+            return f"{qdisc.kind} {qdisc.handle} on {qdisc.dev}"
+    return ""
+
+
+def _is_our_root(qdisc: Qdisc) -> bool:
+    return qdisc.kind == "htb" and qdisc.handle == HANDLE and not qdisc.parent
 
 
 def _classes(node: str, peers: Peers) -> Iterator[tuple[str, str, Sequence[str | int]]]:
@@ -212,27 +228,27 @@ def _class_options(rule: LinkRule) -> str:
     return f"htb rate {rate} quantum 60000"
 
 
-def _handle(rule: LinkRule, classid: str) -> str:
-    """Return the handle option of a netem leaf; see invariant 4. The kernel numbers the other leaves from 0x8001."""
-    if not needs_netem(rule):
-        return ""
-    # Pack the settings into one number: the index of the jitter distribution, followed by one bit for each option.
-    settings = get_args(Distribution).index(rule.distribution if rule.jitter_ms else "uniform")
-    for is_set in (rule.reorder, rule.corrupt, rule.loss and rule.loss_correlation):
-        settings = 2 * settings + bool(is_set)
-    return f"handle {FIRST_NETEM + settings * CLASSES_MAX + int(classid.removeprefix(HANDLE), 16):x}: "
+def _netem_handle(rule: LinkRule, classid: str) -> str:
+    """Return the handle of a new netem leaf; see invariant 5. The kernel numbers the other leaves from 0x8001."""
+    distribution = get_args(Distribution).index(rule.distribution if rule.jitter_ms else "uniform")
+    return f"{FIRST_NETEM + distribution * CLASSES_MAX + int(classid.removeprefix(HANDLE), 16):x}:"
 
 
-def _leaf_options(rule: LinkRule) -> str:
+def _leaf_options(rule: LinkRule, classid: str, netems: Mapping[str, str]) -> str:
     if rule.blocked:
         return "blackhole"
-    if not needs_netem(rule):
+    if classid in netems and not rule.jitter_ms:
+        handle = netems[classid]
+    elif needs_netem(rule):
+        handle = _netem_handle(rule, classid)
+    else:
         return "pfifo limit 10000"
-    options = [f"netem limit {NETEM_LIMIT_PACKETS} delay {_delay_options(rule)}"]
+    options = [f"handle {handle} netem limit {NETEM_LIMIT_PACKETS} delay {_delay_options(rule)}"]
     if rule.loss:
         options.append(f"loss {netem_loss(rule)}")
-    chances = ((name, getattr(rule, name)) for name in ("reorder", "corrupt"))
-    options += [f"{name} {without_exponent(chance * 100)}%" for name, chance in chances if chance]
+    if rule.reorder:
+        options.append(f"reorder {without_exponent(rule.reorder * 100)}%")
+    options.append(f"corrupt {without_exponent(rule.corrupt * 100)}%")
     return " ".join(options)
 
 

@@ -11,7 +11,8 @@ was not active and the run is not valid. `unproved`: there is no evidence either
 5. On real servers, a network fault is proved only if the system's own packets crossed a faulty link, since a fault on
    an unused link tests nothing. There, a probe of a link can only refute the fault.
 6. A loss, a reset or a duplicate is proved only by a packet of the system that it hit. Its links are not probed.
-7. Traffic that a fault has missed (a *leak*) refutes it, whatever a probe has seen.
+7. Traffic that a fault has missed (a *leak*) refutes it, whatever a probe has seen. If the packet queue has
+   failed, leaks went unseen, and nothing proves the fault.
 
 An `Impact` is a fault's concrete effect on the cluster. A `Flow` is a link, or one port of it. It is *masked* for a
 fault if another fault blocks it.
@@ -48,6 +49,7 @@ from splitbrain.nemesis.target import (
     NAMES_LOST,
     POWER_LOSSES,
     SYNC_MISSED,
+    UNGUARDED,
     WRITE_BACKS,
     ClockRule,
     DiskRule,
@@ -371,6 +373,11 @@ class Prover:
             return Evidence(
                 "refuted", tuple(f"{leak.leak} from {leak.src} reached {leak.dst}" for leak in leaks)
             )
+        for src, dst, _port in rules.flows:
+            if counts[Meter(src, dst, effect=UNGUARDED)]:
+                return Evidence(
+                    "unproved", (f"the packet queue for the link from {src} to {dst} has failed",)
+                )
         meters = [
             meter for meter in meters_of(rules) if (meter.src, meter.dst, meter.port) not in proof.masked
         ]

@@ -1,16 +1,20 @@
 """Three nodes in network namespaces, and probes on them that measure what a network does to packets."""
 
 import asyncio
+import contextlib
 import json
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 
+from splitbrain.nemesis.linux import helpers
 from splitbrain.nemesis.linux.backend import Backend, parse, probe_script
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
-from splitbrain.nemesis.linux.network import CommandReach, Network
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.linux.reach import CommandReach
 from splitbrain.nemesis.target import LinkRule, Meter, Ruleset
 
 NODES = ("n1", "n2", "n3")
@@ -150,7 +154,7 @@ class Lab:
 
     def __init__(self, *, rootless):
         self.net = Netns(NODES, rootless=rootless)
-        self.reach = CommandReach(self.net.command)
+        self.reach = CommandReach(self.net.command, self.net.namespace_of)
         self.probes = {node: Probe(self.net, node) for node in (*NODES, None)}
         self.abilities = parse(self.net.run("n1", ["sh"], probe_script(sys.executable)))
 
@@ -281,6 +285,18 @@ async def counts_as_sent(network, sent):
     """Whether each link counted the packets of a test; late acknowledgements of old connections may be among them."""
     await network.apply(network._rules)
     return all(0 <= network.met[Meter(*link)] - count <= 4 for link, count in sent.items())
+
+
+def daemon_in(namespace):
+    """Return the process ID of the queue's daemon in a network namespace: the helper that has a packet socket."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            is_helper = helpers.SERVER.encode() in (process / "cmdline").read_bytes()
+            if is_helper and (process / "ns/net").samefile(namespace):
+                inodes = [line.split()[-1] for line in (process / "net/packet").read_text().splitlines()]
+                if any(str(file.stat().st_ino) in inodes for file in (process / "fd").iterdir()):
+                    return int(process.name)
+    raise LookupError(f"no daemon in {namespace}")
 
 
 def cut(*links):

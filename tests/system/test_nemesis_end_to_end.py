@@ -14,7 +14,8 @@ import pytest
 from splitbrain.nemesis.linux import clock, disk, shim
 from splitbrain.nemesis.linux.backend import check_faults, choose, parse, probe_script
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
-from splitbrain.nemesis.linux.network import CommandReach, Network
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.linux.reach import CommandReach
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan import schedule
 from splitbrain.nemesis.target import HEALTHY_DISK

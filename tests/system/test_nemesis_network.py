@@ -5,7 +5,6 @@ a guest whose kernel has netem.
 """
 
 import asyncio
-import contextlib
 import itertools
 import os
 import signal
@@ -17,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.nemesis.linux.backend import Backend, choose
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Meter, Ruleset
 from tests.system.netlab import (
     GIVE_UP_S,
@@ -26,6 +25,7 @@ from tests.system.netlab import (
     backend_of,
     counts_as_sent,
     cut,
+    daemon_in,
     open_lab,
     run,
     undisturbed,
@@ -366,7 +366,7 @@ def test_the_queue_takes_20_000_packets_a_second(lab):
 
     async def script(network):
         await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=20, jitter_ms=5)}))
-        (daemon,) = daemons_in(lab, "n2")
+        daemon = daemon_in(lab.net.namespace_of("n2"))
         lab["n2"].heard(lab.address("n1"))
         before_s = seconds_used(daemon)
         rate = lab["n1"].flood(lab.address("n2"), 40_000, 20_000)
@@ -387,13 +387,13 @@ def test_if_the_queue_dies_traffic_passes_and_it_is_told(lab):
     async def script(network):
         await network.apply(Ruleset({("n1", "n2"): LinkRule(loss=1.0)}))
         assert lab.cuts("n1", "n2")
-        (daemon,) = daemons_in(lab, "n2")
+        daemon = daemon_in(lab.net.namespace_of("n2"))
         os.kill(daemon, signal.SIGKILL)
         until_s = time.monotonic() + PATIENCE_S
         while lab.cuts("n1", "n2") and time.monotonic() < until_s:
             pass
         assert lab.lost("n1", "n2") == 0
-        with pytest.raises(NetworkError, match="the packet queue of n2 answered"):
+        with pytest.raises(NetworkError, match="the packet queue of n2 has failed: it was killed"):
             await network.apply(Ruleset({("n1", "n2"): LinkRule(loss=0.99)}))
         await network.apply(Ruleset({("n1", "n2"): LinkRule(loss=1.0)}))
         assert lab.cuts("n1", "n2")
@@ -426,16 +426,7 @@ def test_a_refused_rule_names_node_and_answer(lab):
     async def script(network):
         if lab.abilities.can("netem"):
             pytest.skip("this kernel has netem")
-        with pytest.raises(NetworkError, match=r"sh on n1 failed: .*Specified qdisc kind is unknown"):
+        with pytest.raises(NetworkError, match=r"tc of n1 has failed: .*Specified qdisc kind is unknown"):
             await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=1)}))
 
     run(lab, Backend("tc", "tc", "netem", {}), script)
-
-
-def daemons_in(lab, node):
-    namespace = Path(f"/proc/{lab[node].process.pid}/ns/net").stat().st_ino
-    for process in Path("/proc").iterdir():
-        with contextlib.suppress(OSError):
-            is_daemon = b"splitbrain.nemesis.linux.nfqueue" in (process / "cmdline").read_bytes()
-            if is_daemon and (process / "ns/net").stat().st_ino == namespace:
-                yield int(process.name)

@@ -12,6 +12,7 @@ import json
 import os
 import secrets
 import shutil
+import signal
 import sys
 import time
 from collections import defaultdict
@@ -22,15 +23,17 @@ from msgspec.structs import replace
 
 from splitbrain.nemesis.linux.backend import parse, probe_script
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
-from splitbrain.nemesis.linux.network import Network, NetworkError
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.linux.reach import CommandReach, NetworkError
 from splitbrain.nemesis.linux.shells import ShellReach
-from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
-from tests.system.netlab import NODES, PATIENCE_S, backend_of
+from splitbrain.nemesis.target import HEALTHY, OVERFLOW, LinkRule, Meter, Ruleset
+from tests.system.netlab import NODES, PATIENCE_S, backend_of, daemon_in
 
 pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(600)]
 
 AGENT = Path(__file__).with_name("traffic_agent.py").read_text()
 COUNT, DELAY_S, QUIET_S = 20, 0.4, 0.15
+SMALL, FRAGMENTED = 600, 4000  # bytes
 LINK = ("n1", "n2")
 CUT = Ruleset({LINK: LinkRule(blocked=True)})
 
@@ -111,6 +114,19 @@ FAULTS = {
 }
 
 
+#: These rows are tried with fragments too. netem draws for each fragment, so only some datagrams would overtake.
+WITH_FRAGMENTS = (
+    "partition",
+    "latency",
+    *(name for name, (_, port, _, _) in FAULTS.items() if port),
+    "duplicate",
+)
+#: The bytes of the fragments that wait for the rest of their datagram.
+WAITING_FRAGMENTS = (
+    "cat /proc/net/sockstat /proc/net/sockstat6 | awk '/^FRAG/ { sum += $5 } END { print sum }'"
+)
+
+
 class Nodes:
     """An agent on each node of a network."""
 
@@ -119,13 +135,15 @@ class Nodes:
         self.kinds = UNICAST | GROUP
 
     async def ask(self, node, *command):
-        answer = json.loads(await self.agents[node].ask(json.dumps(command)))
+        await self.agents[node].send(json.dumps(command))
+        answer = json.loads(await self.agents[node].read_line())
         assert "ok" in answer, (node, command, answer)
         return answer["ok"]
 
     async def open(self):
         for number, node in enumerate(NODES, 1):
-            self.agents[node] = await self.network._reach.talk(node, [self.network._python, "-c", AGENT])
+            python = self.network._helpers._python
+            self.agents[node] = await self.network._reach.talk(node, [python, "-c", AGENT])
             if not await self.ask(node, "shell", SET_UP.format(number)):  # Docker has switched it off there
                 self.kinds = {kind: way for kind, way in self.kinds.items() if "IPv6" not in kind}
             groups = [self.kinds[kind][1:] for kind in self.kinds if kind in GROUP and kind != "broadcast"]
@@ -187,13 +205,21 @@ async def wrong_cells(network, *, has_own_links=True, faults=FAULTS):
     wrong = []
     async with agents_on(network) as nodes:
         copies = await nodes.copies()
-        for fault, (rule, port, oracle, has_tcp) in faults.items():
+        rows = [(name, *row, SMALL) for name, row in faults.items()]
+        for name in filter(faults.__contains__, WITH_FRAGMENTS):
+            rule, port, oracle, _ = faults[name]
+            rows.append((f"{name}, in fragments", rule, port, oracle, None, FRAGMENTED))
+        for fault, rule, port, oracle, has_tcp, size in rows:
             rules = Ruleset(ports={(*LINK, port): rule}) if port else Ruleset({LINK: rule})
             await network.apply(rules)
             targets = await nodes.add_addresses()
+            if size == FRAGMENTED:
+                # The kernel mixes up the fragments of a broadcast's two copies. A large multicast is not duplicated.
+                left_out = GROUP if rule.duplicate else ("broadcast",)
+                targets = {kind: target for kind, target in targets.items() if kind not in left_out}
             if not has_own_links:  # there a new address is known only from the next poll on
                 await network.apply(rules)
-            await nodes.ask("n1", "send", fault, targets, COUNT, oracle is is_throttled)
+            await nodes.ask("n1", "send", fault, targets, COUNT, oracle is is_throttled, size)
             oracles = dict.fromkeys(targets, oracle) | ({"VRRP": is_healthy} if port else {})
             wrong += [(fault, kind) for kind in await nodes.wrong_kinds("n2", fault, oracles, copies)]
             unaffected = dict.fromkeys(GROUP.keys() & targets.keys(), is_healthy)
@@ -205,6 +231,8 @@ async def wrong_cells(network, *, has_own_links=True, faults=FAULTS):
                 working = await nodes.ask("n1", "connect", unicast, PATIENCE_S if has_tcp else QUIET_S)
                 wrong += [(fault, kind, "TCP") for kind in unicast if (kind in working) != has_tcp]
             await network.apply(HEALTHY)
+            if int(await nodes.ask("n2", "shell", WAITING_FRAGMENTS)):
+                wrong.append((fault, "fragments are left"))
     return wrong
 
 
@@ -219,7 +247,7 @@ async def namespaces(backend_name="tc and nfqueue", *, has_queue=True, before=""
         if not has_queue:
             backend = replace(backend, shapes=None, resets=None)
         net.run("n1", ["sh"], before)
-        network = Network(ShellReach(net.command), net.addresses, backend, **options)
+        network = Network(ShellReach(net.command, net.namespace_of), net.addresses, backend, **options)
         try:
             await network.open(expects_faults=True)
             yield network
@@ -232,6 +260,10 @@ def leaks(network):
 
 
 def on_cluster(directory, script, **settings):
+    return on_machines(directory, lambda machines: script(machines.network), **settings)
+
+
+def on_machines(directory, script, **settings):
     import splitbrain  # noqa: PLC0415 - the guest, in which imports are slow, does not need these
     from splitbrain.harness import clusters  # noqa: PLC0415
     from splitbrain.harness.definition.drivers import by_name  # noqa: PLC0415
@@ -243,7 +275,7 @@ def on_cluster(directory, script, **settings):
     async def main():
         try:
             await cluster.machines.open(cluster.supervisor.launch)
-            return await script(cluster.machines.network)
+            return await script(cluster.machines)
         finally:
             await cluster.close()
 
@@ -296,6 +328,89 @@ def test_each_fault_acts_on_each_kind_of_traffic(cluster, request, tmp_path):
         settings = {"hosts": tuple(hosts.values()), "ssh_key": key, "ssh_known_hosts": known_hosts}
     script = functools.partial(wrong_cells, has_own_links=cluster != "ssh")
     assert on_cluster(tmp_path, script, cluster=cluster, **settings) == []
+
+
+@pytest.mark.parametrize("cluster", ["local", pytest.param("docker", marks=pytest.mark.long), "compose"])
+def test_a_fault_holds_until_its_node_is_killed(cluster, request, tmp_path):
+    """The agent stays in n2's network for as long as that exists, so it hears whatever the node could hear."""
+    settings = {}
+    if cluster != "local":
+        request.getfixturevalue("engine")
+    if cluster == "compose":
+        settings = {"compose_file": compose_file(tmp_path)}
+
+    async def script(machines):
+        network = machines.network
+        async with agents_on(network) as nodes:
+            if cluster == "compose":  # the kill also ends the agent's container
+                pid = machines._deployed_nodes.container("n2").attrs["State"]["Pid"]
+                await nodes.agents["n2"].close()
+                entrance = CommandReach(lambda _, argv: ["nsenter", f"--target={pid}", "--net", *argv])
+                nodes.agents["n2"] = await entrance.talk("n2", [sys.executable, "-c", AGENT])
+                await nodes.ask("n2", "listen", [])
+            await nodes.ask("n1", "stream", "healthy", network._nodes["n2"].address, 1)
+            await asyncio.sleep(QUIET_S)
+            await nodes.ask("n1", "stop", "healthy")
+            await network.apply(Ruleset(ports={(*LINK, 9000): LinkRule(blocked=True)}))
+            await nodes.ask("n1", "stream", "cut", network._nodes["n2"].address, 1)
+            await machines.kill("n2")
+            assert await nodes.ask("n1", "stop", "cut") > 0
+            assert await nodes.ask("n2", "count_of", "healthy") > 0
+            assert await nodes.ask("n2", "count_of", "cut") == 0
+
+    on_machines(tmp_path, script, cluster=cluster, **settings)
+
+
+async def missing(nodes, tag):
+    """End n1's stream, and return how many of its datagrams do not reach n2."""
+    sent = await nodes.ask("n1", "stop", tag)
+    heard_before, heard = -1, 0
+    while heard_before < heard < sent:
+        await asyncio.sleep(DELAY_S)
+        heard_before, heard = heard, await nodes.ask("n2", "count_of", tag)
+    return sent - heard
+
+
+@pytest.mark.parametrize("backend", ["tc and nfqueue", "tc and netem"])
+def test_a_latency_loses_no_packet_when_it_changes_or_heals(backend):
+    slow = [LinkRule(delay_ms=100), LinkRule(delay_ms=50, jitter_ms=20, reorder=0.1), LinkRule()]
+
+    async def main():
+        async with namespaces(backend) as network, agents_on(network) as nodes:
+            await nodes.copies()
+            await nodes.ask("n1", "stream", "tag", "10.91.0.2", 5)
+            for rule in slow * 5:
+                await network.apply(Ruleset({LINK: rule}))
+                await asyncio.sleep(0.1)
+            assert await missing(nodes, "tag") == 0
+            assert network.met[Meter(*LINK)] > 0
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("other_rule", [LinkRule(delay_ms=1), LinkRule(blocked=True)], ids=["slow", "cut"])
+def test_a_daemon_that_falls_behind_loses_no_packet_or_counts_it(other_rule):
+    """The fault is on another port, but the stream's packets go through the same queue."""
+
+    async def main():
+        async with namespaces() as network, agents_on(network) as nodes:
+            await nodes.copies()
+            await network.apply(Ruleset(ports={(*LINK, 9001): other_rule}))
+            daemon = daemon_in(network._reach.namespace_of("n2"))
+            os.kill(daemon, signal.SIGSTOP)
+            await nodes.ask("n1", "stream", "tag", "10.91.0.2", 50)
+            await asyncio.sleep(2)
+            sent = await nodes.ask("n1", "stop", "tag")
+            os.kill(daemon, signal.SIGCONT)
+            await network.apply(HEALTHY)
+            await asyncio.sleep(QUIET_S)
+            statistics = await nodes.ask("n2", "shell", "grep '^Udp: [0-9]' /proc/net/snmp")
+            _, delivered, _, refused, *_ = statistics.split()  # the agent's socket may be full
+            return sent, int(delivered) + int(refused), network.met[Meter(*LINK, effect=OVERFLOW)]
+
+    sent, arrived, dropped = asyncio.run(main())
+    assert arrived + dropped == pytest.approx(sent, abs=100)  # `copies` has sent some more
+    assert (dropped > 0) == other_rule.blocked
 
 
 KEEPALIVED = """

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 PORT, VRRP, ETHERTYPE = 9000, 112, 0x88B5
 SO_RCVBUFFORCE = 33
-heard = []
+heard, streams, sent = [], {}, {}
 
 
 def in_background(function, *arguments):
@@ -23,7 +23,7 @@ def collect(listener):
     with contextlib.suppress(PermissionError):
         listener.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 << 20)
     while True:
-        _, _, message = listener.recv(9999).partition(b"<<<<")
+        _, _, message = listener.recv(1 << 16).partition(b"<<<<")
         text, _, padding = message.partition(b">>>>")
         with contextlib.suppress(ValueError):  # it was damaged
             tag, kind, number, sent_s = json.loads(text)
@@ -80,7 +80,7 @@ def open_sender(protocol, host, device, source="0.0.0.0"):
     return sender, (host, PORT)
 
 
-def send(tag, targets, count, is_burst=False):
+def send(tag, targets, count, is_burst=False, size=600):
     """Send `count` messages of each kind. A target is a protocol, an address, a device, and maybe a source.
 
     In a burst, all delays count from the first message.
@@ -90,10 +90,36 @@ def send(tag, targets, count, is_burst=False):
     for number in range(count):
         for kind, (sender, address) in senders.items():
             message = json.dumps([tag, kind, number, first_s if is_burst else time.monotonic()])
-            sender.sendto(f"<<<<{message}>>>>".encode().ljust(600, b"."), address)
+            sender.sendto(f"<<<<{message}>>>>".encode().ljust(size, b"."), address)
         time.sleep(0.002)
     for sender, _ in senders.values():
         sender.close()
+
+
+def stream(tag, host, per_ms, port=PORT, size=100):
+    """Send datagrams in the background, until `stop`."""
+
+    def send_all():
+        with socket.socket(type=socket.SOCK_DGRAM) as sender:
+            while tag in streams:
+                for _ in range(per_ms):
+                    message = json.dumps([tag, "stream", sent[tag], time.monotonic()])
+                    sender.sendto(f"<<<<{message}>>>>".encode().ljust(size, b"."), (host, port))
+                    sent[tag] += 1
+                time.sleep(0.001)
+
+    sent[tag], streams[tag] = 0, threading.Thread(target=send_all, daemon=True)
+    streams[tag].start()
+
+
+def stop(tag):
+    """End a stream, and return how many datagrams it has sent."""
+    streams.pop(tag).join()
+    return sent[tag]
+
+
+def count_of(tag):
+    return len(messages(tag))
 
 
 def connect(targets, timeout_s):
@@ -115,7 +141,6 @@ def messages(tag):
 
 
 if __name__ == "__main__":
-    print("ready", flush=True)
     for line in filter(str.strip, sys.stdin):
         name, *arguments = json.loads(line)
         try:

@@ -64,7 +64,7 @@ from splitbrain.harness.definition.drivers.node_commands import CommandResult
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux.backend import Backend
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.target import LinkProbe, ProcessState
 
 T = TypeVar("T")
@@ -355,8 +355,10 @@ class ComposeMachines(Machines):
     async def kill(self, node: str) -> None:
         assert self.network is not None, "the cluster is open"
         self._changes_begun += 1
-        await self.network.leave(node)  # the kill destroys its network namespace, with the rules of faults
-        await self._call(f"{node} was not killed", lambda: self._deployed_nodes.kill(node))
+        async with self.network.leaving(
+            node
+        ):  # the kill destroys its network namespace, with the rules of faults
+            await self._call(f"{node} was not killed", lambda: self._deployed_nodes.kill(node))
         self._changes_done += 1
 
     async def start(self, node: str) -> None:

@@ -79,9 +79,9 @@ class Pool:
         self._locks = {node: threading.Lock() for node in hosts}
         self._channel_limits = {node: threading.BoundedSemaphore(CHANNELS_MAX) for node in hosts}
         self._shells: dict[tuple[str, str], Shells] = {}  # by node and `sudo` prefix
-        self._threads = ThreadPoolExecutor(
-            min(THREADS_MAX, CHANNELS_MAX * len(hosts)), thread_name_prefix="ssh"
-        )
+        # For each host, one further thread waits for the helpers of network faults.
+        thread_count = min(THREADS_MAX, CHANNELS_MAX * len(hosts)) + len(hosts)
+        self._threads = ThreadPoolExecutor(thread_count, thread_name_prefix="ssh")
 
     async def call(self, work: Callable[..., T], *arguments: Any) -> T:
         """Run a blocking function in one of the pool's threads."""

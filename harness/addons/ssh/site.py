@@ -10,7 +10,7 @@ Rules of this module
     1. All files are below one directory, `/tmp/splitbrain-...`; nothing is installed on the host. If `/tmp` is mounted
        noexec on any host, all hosts use another of `PLACES`.
     2. The hosts clean up however this process ends, and also if their connection is lost (`ssh.watchdog`).
-    3. `sudo` starts a root shell, which runs only `tc`, `iptables`, `ip` and `nemesis.linux.nfqueue`.
+    3. `sudo` starts a root shell, which runs only `tc`, `iptables`, `ip` and `nemesis.linux.fork_server`.
     4. A node's output goes to a file on its host, and is fetched from there.
 """
 
@@ -38,8 +38,7 @@ from splitbrain.harness.clusters.real.host.process import describe_shell_exit
 from splitbrain.harness.clusters.real.machines import LostHost
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import tree
-from splitbrain.nemesis.linux.network import NetworkError
-from splitbrain.nemesis.linux.probers import Conversation
+from splitbrain.nemesis.linux.reach import Conversation, NetworkError
 
 SBIN = "PATH=$PATH:/usr/sbin:/sbin"
 PYTHON_MIN = (3, 11)
@@ -215,7 +214,7 @@ class Site:
             self.pool.run(
                 node,
                 f"cd {self.directory}/code && python3 -c '"
-                "import ctypes, sys, splitbrain.raft.server, splitbrain.nemesis.linux.nfqueue; "
+                "import ctypes, sys, splitbrain.raft.server, splitbrain.nemesis.linux.fork_server; "
                 f"[ctypes.CDLL(name) for name in sys.argv[1:]]' {libraries}",
             )
         except CommandError as error:
@@ -324,53 +323,41 @@ class Site:
         return self.pool.ask(node, self._root_command(argv), stdin, sudo=self.facts[node].sudo).decode()
 
     async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """Run a command as root, and return its output; see `nemesis.linux.network.Reach`."""
+        """Run a command as root, and return its output; see `nemesis.linux.reach.Reach`."""
         try:
             return await self.pool.call(self._ask_root, node, argv, stdin)
         except (CommandError, SetupError, OSError) as error:
             raise NetworkError(str(error)) from None
 
     async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
-        """Start a line-based program as root, and wait until it is ready; see `nemesis.linux.network.Reach`."""
+        """Start a program as root."""
         try:
             script = f"{self.facts[node].sudo} sh -c {shlex.quote(self._root_command(argv))}"
             channel = await self.pool.call(self.pool.open_channel, node, script.strip())
         except (SetupError, OSError) as error:
             raise NetworkError(str(error)) from None
-        conversation = _Conversation(self.pool, channel)
-        try:
-            greeting = await conversation.read_reply()
-        except asyncio.CancelledError:
-            channel.close()
-            raise
-        if greeting != "ready":
-            await conversation.close()
-            raise NetworkError(f"{' '.join(argv)} on {node} did not start: {greeting or 'no answer'}")
-        return conversation
+        return _Conversation(self.pool, channel)
+
+    def namespace_of(self, node: str) -> str:
+        del node
+        return ""
 
 
 class _Conversation:
-    """A program on a host that replies to each line with a line.
-
-    If no reply comes, a description of the failure takes its place: the program's error output, or "nothing ...".
-    """
+    """A program on a host that reads and writes lines."""
 
     def __init__(self, pool: Pool, channel: Any) -> None:
         self._pool = pool
         self._channel = channel
         self._received = b""
 
-    async def ask(self, line: str) -> str:
+    async def send(self, lines: str) -> None:
         try:
-            await self._pool.call(self._channel.sendall, f"{line}\n".encode())
-        except OSError:
-            return "nothing: it has ended"
-        return await self.read_reply()
+            await self._pool.call(self._channel.sendall, f"{lines}\n".encode())
+        except (OSError, EOFError):
+            raise NetworkError("it has ended") from None
 
-    async def beat(self) -> None:
-        await self._pool.call(self._channel.sendall, b"\n")
-
-    async def read_reply(self) -> str:
+    async def read_line(self) -> str:
         return await self._pool.call(self._read_line)
 
     def _read_line(self) -> str:
@@ -379,12 +366,12 @@ class _Conversation:
                 part = self._channel.recv(1 << 16)
                 if not part:
                     error: bytes = self._channel.recv_stderr(1 << 16)
-                    return error.decode(errors="replace").strip()
+                    raise NetworkError(error.decode(errors="replace").strip() or "it has ended")
                 self._received += part
         except TimeoutError:
-            return f"nothing within {COMMAND_TIMEOUT_S:g} s"
+            raise NetworkError(f"it was silent for {COMMAND_TIMEOUT_S:g} s") from None
         line, _, self._received = self._received.partition(b"\n")
-        return line.decode(errors="replace").strip()
+        return line.decode(errors="replace")
 
     async def close(self) -> None:
         await self._pool.call(self._close)

@@ -33,7 +33,7 @@ from splitbrain.harness.clusters.docker import inside
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import SetupError
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 
 T = TypeVar("T")
 Engine: TypeAlias = docker.DockerClient

@@ -38,7 +38,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import Abilities
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.plan.faults import FaultError
 
 

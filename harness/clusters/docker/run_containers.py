@@ -335,7 +335,10 @@ class RunContainers:
 
     def reach(self) -> ShellReach:
         """Return the object that runs commands in the network namespace of a node."""
-        return ShellReach(self._command)
+        return ShellReach(self._command, self._namespace_of)
+
+    def _namespace_of(self, node: str) -> str:
+        return f"/proc/{self._pids[node]}/ns/net" if self.uses_nsenter else ""
 
     def _command(self, node: str, argv: Sequence[str]) -> list[str]:
         if self.uses_nsenter:

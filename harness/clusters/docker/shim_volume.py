@@ -12,7 +12,7 @@ from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.node import SHIM_FILES
 from splitbrain.harness.clusters.docker.run_containers import IDLE, RunContainers
 from splitbrain.harness.errors import SetupError
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.linux.shells import ShellReach
 
 NAME = "shims"  # of the volume, and of the extra container

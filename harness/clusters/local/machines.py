@@ -103,7 +103,7 @@ class LocalMachines(Machines):
             raise SetupError(f"cluster 'local': {error}") from None
         self._add_private_files(self._net, self._scratch)
         self.network = Network(
-            ShellReach(self._net.command),
+            ShellReach(self._net.command, self._net.namespace_of),
             self._net.addresses,
             self.backend,
             client_port=self.service.client_port,

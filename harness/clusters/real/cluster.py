@@ -46,10 +46,10 @@ from splitbrain.harness.store.refused_calls import explanation
 from splitbrain.harness.store.replicas import Replicas
 from splitbrain.nemesis import excuses
 from splitbrain.nemesis.excuses import Excuse
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused, unexcused
 from splitbrain.nemesis.plan.faults import Degrading, Partition
-from splitbrain.nemesis.target import CustomStep, Link, Meter
+from splitbrain.nemesis.target import OVERFLOW, CustomStep, Link, Meter
 
 T = TypeVar("T")
 
@@ -164,8 +164,6 @@ class RealCluster(RealTarget, OptionalFeatures):
             self._tasks.append(asyncio.create_task(self.supervisor.assertions.follow()))
         if not has_virtual_time and cpu_meter.is_available():
             self._tasks.append(asyncio.create_task(self._cpu_sampler.follow()))
-        if machines.network is not None and machines.plan.faults:
-            self._tasks.append(asyncio.create_task(machines.network.prepare_to_probe()))
 
     async def _get_ready(self) -> None:
         """Wait for the nodes. An election takes time but no CPU, so network faults are prepared meanwhile."""
@@ -476,6 +474,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             for meter, count in sorted(machines.packets_met().items())
             if meter == Meter(meter.src, meter.dst)
         }
+        dropped = sum(count for meter, count in machines.packets_met().items() if meter.effect == OVERFLOW)
         return {
             "server_version": self._server_version or None,
             "failed_assertions": self.supervisor.assertions.outcomes.broken,
@@ -488,6 +487,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             # A packet has "met" a fault if it was sent on a link that had one.
             "packets_met_by_faults": sum(met_by_link.values()),
             "packets_met_by_link": met_by_link,
+            **({"packets_dropped_by_accident": dropped} if dropped else {}),
             "processes_started": sum(len(node.incarnations) for node in machines.nodes.values()),
             "restarts_by_node": {name: node.restarts for name, node in machines.nodes.items()},
             "nodes_stopped_by_their_disk": excused["disk-error"],

@@ -16,7 +16,7 @@ from splitbrain.harness.clusters.real.host import watcher
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SplitbrainError
 from splitbrain.nemesis.linux import children
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 
 T = TypeVar("T")
 

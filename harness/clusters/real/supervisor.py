@@ -30,7 +30,7 @@ from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.store.backtraces import failing_frames
 from splitbrain.harness.store.refused_calls import FUSE_CALLS, last_message, quoted_in
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.node_exits import Cause, CrashStack, NodeExit, describe_stack, unexcused
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.target import HEALTHY_DISK, DiskRule

@@ -29,7 +29,7 @@ from splitbrain.harness.definition.drivers.base import (
     MemberService,
 )
 from splitbrain.harness.store.member_requests import WIPED
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.target import (
     RIGHT_CLOCK,
     ClockRule,

@@ -189,7 +189,10 @@ def fault_count(result: Results, planned_count: int = 0) -> str:
     injected = total - reasons.total()
     times = f", {result.faults} times in all" * (len(events) - len(planned) > len(armed & triggered))
     why = ", ".join(f"{count} {reason}" for reason, count in reasons.items())
-    return f"{injected} of {total} injected{times} ({why})"
+    text = f"{injected} of {total} injected{times} ({why})"
+    if 2 * injected < len(planned):  # a run that was stopped has a better reason
+        text = f"less than half: {text}"
+    return text
 
 
 def fault_rows(result: Results, planned_count: int) -> list[Line]:
@@ -216,6 +219,10 @@ def fault_rows(result: Results, planned_count: int) -> list[Line]:
             f"partitions are injected with {backend['blocked']}, latency with {_SHAPERS[backend['shapes']]}"
         )
         rows.append(Row("", means))
+    if dropped := result.facts.packets_dropped_by_accident:
+        rows.append(
+            Row("", f"their queues had no room for {counted(dropped, 'packet')}, which no fault was to drop")
+        )
     return rows
 
 

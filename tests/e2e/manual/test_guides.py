@@ -45,7 +45,8 @@ def test_the_docker_guide_runs_the_recipe_of_make_docker():
 
 def test_the_first_page_shows_the_commands_of_a_partition():
     rules = Ruleset({("n1", "n2"): LinkRule(blocked=True)})
-    script = tc.script(rules, "n1", {"n1": "198.18.0.1", "n2": "198.18.0.2"}, "eth0")
+    peers = {"n1": "198.18.0.1", "n2": "198.18.0.2"}
+    script = tc.leaves(rules, "n1", peers, "eth0", {}) + tc.filters("n1", peers, "eth0")
     (shown,) = manual.blocks(FIRST_PAGE, "sh")
     assert {line.removeprefix("tc ") for line in shown.splitlines()} <= set(script.splitlines())
 

@@ -121,7 +121,7 @@ def test_needs():
 
 
 def test_the_probe_script_names_the_python_it_is_given():
-    assert "try daemon /opt/python -m splitbrain.nemesis.linux.nfqueue --check" in probe_script("/opt/python")
+    assert "try daemon /opt/python -m splitbrain.nemesis.linux.nfqueue\n" in probe_script("/opt/python")
 
 
 def test_rules_combine():

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.nemesis.linux import children
-from splitbrain.nemesis.linux.network import CommandReach
+from splitbrain.nemesis.linux.reach import CommandReach
 
 
 def running(word):
@@ -27,15 +27,14 @@ def running(word):
 # asyncio leaves pipes that it never opened to the interpreter.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.timeout(60)
-@pytest.mark.parametrize("begin", ["run", "talk"])
 @pytest.mark.parametrize("turns", [2, 4, 50])
-def test_a_failure_beside_a_command_leaves_no_process(monkeypatch, begin, turns):
+def test_a_failure_beside_a_command_leaves_no_process(monkeypatch, turns):
     """Also while it is being started: asyncio then waited for ever."""
     monkeypatch.setattr(children, "PIPES_S_MAX", 0.05)
     reach, seconds = CommandReach(lambda _, argv: argv), f"{60 + os.getpid() / 1e7:.7f}"
 
     async def main():
-        task = asyncio.create_task(getattr(reach, begin)("n1", ["sleep", seconds]))
+        task = asyncio.create_task(reach.run("n1", ["sleep", seconds]))
         for _ in range(turns):
             await asyncio.sleep(0)
         assert not task.done()

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.nemesis.linux import nfnetlink, nfqueue, packet
+from splitbrain.nemesis.linux import fragments, nfnetlink, nfqueue, packet
 from splitbrain.nemesis.target import LinkRule
 
 
-def ip_packet(protocol, segment, source="10.0.0.1", to="10.0.0.2", fragment=0):
-    head = struct.pack(">BBHHHBBH", 0x45, 0, 20 + len(segment), 7, fragment, 64, protocol, 0)
+def ip_packet(protocol, segment, source="10.0.0.1", to="10.0.0.2", fragment=0, number=7):
+    head = struct.pack(">BBHHHBBH", 0x45, 0, 20 + len(segment), number, fragment, 64, protocol, 0)
     return head + socket.inet_aton(source) + socket.inet_aton(to) + segment
 
 
@@ -179,7 +179,9 @@ def clock(monkeypatch):
 
 
 @pytest.fixture
-def queue(clock):
+def queue(clock, monkeypatch, tmp_path):
+    monkeypatch.setattr(nfqueue, "STATISTICS", tmp_path / "statistics")
+    nfqueue.STATISTICS.touch()
     one = nfqueue.Queue(Random(1), Kernel())
     one.address = "10.0.0.2"
     one._configure = lambda number, attributes: None
@@ -318,3 +320,68 @@ def test_only_the_hits_on_packets_of_the_system_are_counted(queue):
     for ports in ((2888, 40_000), (40_000, 2888), (40_000, 3888), (4, 2888)):
         feed(queue, 1, payload=datagram(*ports))
     assert queue.counts == {(1, 2888, ""): 2, (1, 2888, "loss"): 2, (1, 0, ""): 1}
+
+
+def ipv4_fragments(port, number):
+    """Return the three fragments of a datagram."""
+    parts = (struct.pack(">HH4x", 1, port), bytes(8), bytes(3))
+    return [
+        ip_packet(17, part, fragment=offset | (0x2000 if offset < 2 else 0), number=number)
+        for offset, part in enumerate(parts)
+    ]
+
+
+def ipv6_fragments(port, number):
+    parts = (struct.pack(">HH4x", 1, port), bytes(8), bytes(3))
+    return [
+        struct.pack(">IHBB32xBxHI", 6 << 28, 8 + len(part), 44, 64, 17, 8 * offset | (offset < 2), number)
+        + part
+        for offset, part in enumerate(parts)
+    ]
+
+
+def decisions(queue):
+    return {packet_id: decision for packet_id, decision, _ in queue.socket.verdicts}
+
+
+@pytest.mark.parametrize("fragments_of", [ipv4_fragments, ipv6_fragments])
+@pytest.mark.parametrize("order", [(0, 1, 2), (2, 1, 0), (1, 0, 2)])
+def test_a_fault_of_a_port_hits_all_fragments_of_its_datagrams_and_no_others(
+    queue, clock, fragments_of, order
+):
+    queue.set_rules({1: {9001: LinkRule(blocked=True)}})
+    clock.now_s += 1
+    for position in order:
+        feed(queue, 10 + position, payload=fragments_of(9001, 1)[position])
+        feed(queue, 20 + position, payload=fragments_of(9002, 2)[position])
+    queue.release(clock.now_s)
+    assert decisions(queue) == {10: 0, 11: 0, 12: 0, 20: 1, 21: 1, 22: 1}
+
+
+def test_the_fragments_of_a_datagram_are_lost_and_delayed_together(queue, clock):
+    set_rules(queue, {1: LinkRule(loss=0.5, jitter_ms=100)})
+    for number in range(50):
+        for position, fragment in enumerate(ipv4_fragments(9001, number)):
+            feed(queue, 3 * number + position, payload=fragment)
+    queue.release(clock.now_s + 1)
+    fates = [(packet_id // 3, decision) for packet_id, decision, _ in queue.socket.verdicts]
+    assert fates[0::3] == fates[1::3] == fates[2::3]
+    assert {decision for _, decision in fates} == {nfnetlink.ACCEPT, nfnetlink.DROP}
+
+
+def test_a_fragment_does_not_wait_for_those_that_came_before_the_fault(queue, clock):
+    queue.set_rules({1: {9001: LinkRule(blocked=True)}})
+    feed(queue, 1, payload=ipv4_fragments(9002, 1)[2])
+    queue.release(clock.now_s)
+    assert decisions(queue) == {1: nfnetlink.ACCEPT}
+
+
+def test_an_incomplete_datagram_is_held_for_a_limited_time_or_until_the_heal(queue, clock):
+    queue.set_rules({1: {9001: LinkRule(blocked=True)}})
+    feed(queue, 1, payload=ipv4_fragments(9001, 1)[0])
+    clock.now_s += fragments.HOLD_S_MAX
+    feed(queue, 2, payload=ipv4_fragments(9002, 2)[0])
+    queue.release(clock.now_s)
+    assert decisions(queue) == {1: nfnetlink.DROP}
+    queue.set_rules({})
+    assert decisions(queue) == {1: nfnetlink.DROP, 2: nfnetlink.ACCEPT}

@@ -33,6 +33,7 @@ NONDETERMINISTIC = {
     "harness/addons/asyncio/sim/patches/time.py",
     # These run only on real machines.
     "nemesis/linux/clock.py",
+    "nemesis/linux/fork_server.py",
     "nemesis/linux/fuse/gate.py",
     "nemesis/linux/fuse/journal.py",
     "nemesis/linux/fuse/sentinel.py",

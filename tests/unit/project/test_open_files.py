@@ -58,7 +58,7 @@ def test_a_system_that_allows_less_than_it_reports(monkeypatch):
     assert raise_limit() == 8_192
 
 
-@pytest.mark.parametrize("program", ["relay", "prober"])
+@pytest.mark.parametrize("program", ["relay", "fork_server"])
 def test_a_helper_with_many_sockets_raises_its_limit(hard_limit, program):
     module = f"splitbrain.nemesis.linux.{program}"
     done = subprocess.run(

@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 
 from splitbrain.harness.addons.compose import machines as compose
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 from splitbrain.nemesis.target import LinkProbe
 
 ANSWER = LinkProbe(1, 1, (0.4,))

@@ -12,7 +12,7 @@ from splitbrain.harness.addons.ssh import site as ssh_site
 from splitbrain.harness.addons.ssh.hosts import parse_host
 from splitbrain.harness.addons.ssh.site import HostFacts, Site
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.nemesis.linux.network import Staying
+from splitbrain.nemesis.linux.reach import Staying
 
 
 @pytest.fixture

@@ -1,7 +1,6 @@
 """What the local cluster decides without a network."""
 
 import asyncio
-import contextlib
 import os
 import types
 
@@ -17,7 +16,7 @@ from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
 from splitbrain.nemesis.linux.netns import NetnsError
-from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.linux.reach import NetworkError
 
 
 @pytest.fixture(autouse=True)
@@ -97,12 +96,6 @@ class Net:
         self.told = []
 
     async def open(self, *, expects_faults):
-        await self._takes_long()
-
-    async def prepare_to_probe(self):
-        await self._takes_long()
-
-    async def _takes_long(self):
         self.told.append("began")
         try:
             await asyncio.sleep(60)
@@ -114,8 +107,7 @@ class Net:
         self.told.append("healed")
 
 
-@pytest.mark.parametrize("is_ready", [False, True])
-def test_what_is_prepared_beside_the_run_is_over_before_all_is_healed(monkeypatch, tmp_path, is_ready):
+def test_what_is_prepared_beside_the_start_is_over_before_all_is_healed(monkeypatch, tmp_path):
     net = Net()
 
     async def begin(self, launch):
@@ -126,19 +118,12 @@ def test_what_is_prepared_beside_the_run_is_over_before_all_is_healed(monkeypatc
             await asyncio.sleep(0.01)
             raise SetupError("the nodes elect nobody")
 
-    async def main():
-        await cluster.open()
-        await asyncio.sleep(0.01)
-        await cluster.close()
-
     monkeypatch.setattr(local, "probe", abilities)
     monkeypatch.setattr(local.LocalMachines, "open", begin)
     monkeypatch.setattr(Monitor, "wait_until_ready", get_ready)
-    if is_ready:
-        monkeypatch.setattr(local.RealCluster, "_get_ready", lambda self: get_ready(self, elected=False))
     cluster = local.create(planned("partition"), by_name("raft"), tmp_path)
-    with contextlib.nullcontext() if is_ready else pytest.raises(SetupError, match="elect nobody"):
-        cluster.run(main)
+    with pytest.raises(SetupError, match="elect nobody"):
+        cluster.run(cluster.open)
     assert net.told == ["began", "ended", "healed"]
 
 

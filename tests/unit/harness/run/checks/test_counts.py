@@ -25,6 +25,10 @@ def fault(name, start_s=None, *, is_armed=False):
         ([fault("a", 1), fault("b", 2)], "2 injected"),
         ([fault("a", 1), fault("b")], "1 of 2 injected (1 did not fit into the run)"),
         (
+            [fault("a", 1), fault("b"), fault("c")],
+            "less than half: 1 of 3 injected (2 did not fit into the run)",
+        ),
+        (
             [fault("a", is_armed=True), fault("b", is_armed=True), fault("a.1", 1), fault("a.2", 2)],
             "1 of 2 injected, 2 times in all (1 waited for an event that did not come)",
         ),
