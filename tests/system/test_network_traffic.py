@@ -13,6 +13,7 @@ import os
 import secrets
 import shutil
 import signal
+import subprocess
 import sys
 import time
 from collections import defaultdict
@@ -21,6 +22,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from splitbrain.nemesis.linux import helpers, owners, tree
 from splitbrain.nemesis.linux.backend import parse, probe_script
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from splitbrain.nemesis.linux.network import Network
@@ -545,3 +547,32 @@ def test_an_open_port_passes_a_partition():
             assert leaks(network) == set()
 
     asyncio.run(main())
+
+
+def helpers_of(pid):
+    """Return the descendants of a process that inject network faults."""
+    found = []
+    for member in tree.members(pid):
+        with contextlib.suppress(OSError):
+            command = Path(f"/proc/{member}/cmdline").read_bytes()
+            if command.startswith(b"tc\0") or helpers.SERVER.encode() in command:
+                found.append(member)
+    return found
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_one_server_starts_all_helpers_and_none_outlives_the_run(tmp_path, number):
+    fault = {"fault": "partition", "topology": "one", "nodes": ["n2"]}
+    (tmp_path / "cut.json").write_text(json.dumps([{"start_ms": 0, "stop_ms": 50_000, "fault": fault}]))
+    argv = [sys.executable, "-m", "splitbrain", "run", "--cluster=local", "--nodes=3", "--time-limit=60"]
+    until_s = time.monotonic() + 2 * PATIENCE_S
+    with subprocess.Popen([*argv, "--fault-plan=cut.json"], cwd=tmp_path, start_new_session=True) as run:
+        # The server, a `tc` and a daemon for each node, and the first prober.
+        while len(found := helpers_of(run.pid)) < 8 and time.monotonic() < until_s:
+            time.sleep(0.05)
+        parents = [Path(f"/proc/{pid}/stat").read_text().split()[3] for pid in found]
+        os.killpg(run.pid, number)
+    assert parents[:8] == [str(run.pid), *[str(found[0])] * 7]
+    while any(map(owners.runs, found)) and time.monotonic() < until_s:
+        time.sleep(0.05)
+    assert not any(map(owners.runs, found))
