@@ -22,7 +22,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.nemesis.linux import helpers, owners, tree
+from splitbrain.nemesis.linux import helpers, owners
 from splitbrain.nemesis.linux.backend import parse, probe_script
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from splitbrain.nemesis.linux.network import Network
@@ -550,14 +550,17 @@ def test_an_open_port_passes_a_partition():
 
 
 def helpers_of(pid):
-    """Return the descendants of a process that inject network faults."""
-    found = []
-    for member in tree.members(pid):
+    """Return each fork server that a process has started, with its children."""
+    found = {}
+    for child in children_of(pid):
         with contextlib.suppress(OSError):
-            command = Path(f"/proc/{member}/cmdline").read_bytes()
-            if command.startswith(b"tc\0") or helpers.SERVER.encode() in command:
-                found.append(member)
+            if helpers.SERVER.encode() in Path(f"/proc/{child}/cmdline").read_bytes():
+                found[child] = children_of(child)
     return found
+
+
+def children_of(pid):
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
@@ -567,12 +570,13 @@ def test_one_server_starts_all_helpers_and_none_outlives_the_run(tmp_path, numbe
     argv = [sys.executable, "-m", "splitbrain", "run", "--cluster=local", "--nodes=3", "--time-limit=60"]
     until_s = time.monotonic() + 2 * PATIENCE_S
     with subprocess.Popen([*argv, "--fault-plan=cut.json"], cwd=tmp_path, start_new_session=True) as run:
-        # The server, a `tc` and a daemon for each node, and the first prober.
-        while len(found := helpers_of(run.pid)) < 8 and time.monotonic() < until_s:
+        # Each node gets a `tc` and a daemon, and then the first prober starts.
+        while sum(map(len, (servers := helpers_of(run.pid)).values())) < 7 and time.monotonic() < until_s:
             time.sleep(0.05)
-        parents = [Path(f"/proc/{pid}/stat").read_text().split()[3] for pid in found]
         os.killpg(run.pid, number)
-    assert parents[:8] == [str(run.pid), *[str(found[0])] * 7]
+    ((server, children),) = servers.items()
+    assert len(children) >= 7
+    found = [server, *children]
     while any(map(owners.runs, found)) and time.monotonic() < until_s:
         time.sleep(0.05)
     assert not any(map(owners.runs, found))
