@@ -191,7 +191,7 @@ class Queue:
         """Add the packets that the kernel has dropped, because they did not fit into a queue or into our socket."""
         if not self._bound:
             return
-        for line in STATISTICS.read_text(encoding="ascii").splitlines():
+        for line in STATISTICS.read_bytes().splitlines():
             number, _, _, _, _, of_queue, of_socket, *_ = map(int, line.split())
             binding = self._bound.get(number)
             if binding is not None and of_queue + of_socket > binding.counted_drops:

@@ -11,6 +11,7 @@
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 import struct
 from typing import NamedTuple
@@ -72,9 +73,10 @@ class Headers(NamedTuple):
         return f"{text} port {self.ports[1]}" if self.ports else text
 
 
+@functools.lru_cache(maxsize=1024)
 def address_text(address: bytes) -> str:
     """Return an address as `ip` prints it."""
-    return str(ipaddress.ip_address(bytes(address)))  # PySyncObj replaces `socket.inet_ntop`
+    return str(ipaddress.ip_address(address))  # PySyncObj replaces `socket.inet_ntop`
 
 
 def parse(packet: bytes) -> Headers | None:

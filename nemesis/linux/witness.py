@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import functools
 import socket
 import struct
 from collections.abc import Collection
@@ -23,11 +24,33 @@ FRAMES_PER_ROUND_MAX = 256
 # From linux/filter.h: the instructions, and the offsets at which a filter finds facts that are not in the packet.
 _LOAD_WORD, _JUMP_IF_EQUAL, _JUMP_IF_GREATER, _RETURN = 0x20, 0x15, 0x25, 0x06
 _PROTOCOL, _PACKET_TYPE, _DEVICE_TYPE, _LINK_HEADER = -0x1000, -0x1000 + 4, -0x1000 + 28, -0x200000
-_SO_ATTACH_FILTER, _LOOPBACK_DEVICE = 26, 772
+_SO_ATTACH_FILTER, _LOOPBACK_DEVICE, _MULTICAST = 26, 772, 2
 
-_Instruction = tuple[int, int, int, int]  # the code, how far to jump if true and if false, and the operand
+_INSTRUCTION = struct.Struct("HBBi")  # the code, how far to jump if true and if false, and the operand
 _Pattern = tuple[tuple[int, int], ...]  # matches a frame that has each of these values at its offset
-_IGNORE: _Instruction = (_RETURN, 0, 0, 0)
+_IGNORE = _INSTRUCTION.pack(_RETURN, 0, 0, 0)
+_RECEIVE = _INSTRUCTION.pack(_RETURN, 0, 0, packet.HEADERS_BYTES)
+
+
+@functools.lru_cache(maxsize=SAMPLES_MAX)
+def _ignoring(pattern: _Pattern) -> bytes:
+    """Return the part of a filter that ignores the frames with this pattern."""
+    program = b""
+    for position, (offset, value) in enumerate(pattern):
+        rest_of_pattern = 2 * (len(pattern) - position) - 1
+        program += _INSTRUCTION.pack(_LOAD_WORD, 0, 0, offset)
+        program += _INSTRUCTION.pack(_JUMP_IF_EQUAL, 0, rest_of_pattern, value)
+    return program + _IGNORE
+
+
+#: Higher types than multicast are the frames for other hosts, and those that the node sends.
+_PROLOGUE = (
+    _INSTRUCTION.pack(_LOAD_WORD, 0, 0, _PACKET_TYPE)
+    + _INSTRUCTION.pack(_JUMP_IF_GREATER, 0, 1, _MULTICAST)
+    + _IGNORE
+    + _ignoring(((_DEVICE_TYPE, _LOOPBACK_DEVICE),))
+    + _ignoring(((_PROTOCOL, ARP),))
+)
 
 
 class Sample(msgspec.Struct, frozen=True):
@@ -56,7 +79,7 @@ class Witness:
         self._is_watching = False
         #: None stands for a source that is of no interest.
         self._samples: dict[_Pattern, Sample | None] = {}
-        self._attach([_IGNORE])
+        self._attach(_IGNORE)
 
     def restart(self, *, is_watching: bool, open_ports: Collection[int]) -> None:
         """Forget all frames so far. Those from or to the `open_ports` will not be sampled."""
@@ -66,7 +89,7 @@ class Witness:
         if is_watching:
             self._filter()
         elif was_watching:
-            self._attach([_IGNORE])
+            self._attach(_IGNORE)
 
     @property
     def samples(self) -> list[Sample]:
@@ -87,15 +110,14 @@ class Witness:
     def _add(self, content: bytes, ethertype: int, packet_type: int, mac: bytes) -> None:
         pattern: _Pattern = ((_PROTOCOL, ethertype), (_PACKET_TYPE, packet_type))
         if ethertype not in (IPV4, IPV6):
-            pattern += (
-                (_LINK_HEADER + 8, int.from_bytes(mac[2:6], "big")),
-            )  # the end of the source's address
+            end_of_source = int.from_bytes(mac[2:6], signed=True)
+            pattern += ((_LINK_HEADER + 8, end_of_source),)
             self._samples[pattern] = Sample("", mac.hex(":"), False, f"a frame of type {ethertype:#06x}")
             return
         headers = packet.parse(content)
         if headers is None or headers.is_link_control:
             return
-        words = struct.unpack(f">{len(headers.source) // 4}I", headers.source)
+        words = struct.unpack(f">{len(headers.source) // 4}i", headers.source)
         source_at = packet.IPV6_SOURCE_AT if ethertype == IPV6 else packet.IPV4_SOURCE_AT
         pattern += tuple((source_at + 4 * number, word) for number, word in enumerate(words))
         if headers.protocol == packet.TCP and any(port in self._open_ports for port in headers.ports):
@@ -107,22 +129,10 @@ class Witness:
 
     def _filter(self) -> None:
         """Let the socket receive the frames for this node whose source has not been seen yet."""
-        # Higher types than multicast are the frames for other hosts, and those that the node sends.
-        program = [
-            (_LOAD_WORD, 0, 0, _PACKET_TYPE),
-            (_JUMP_IF_GREATER, 0, 1, socket.PACKET_MULTICAST),
-            _IGNORE,
-        ]
         seen = list(self._samples)[:FILTERED_SOURCES_MAX]
-        for pattern in (((_DEVICE_TYPE, _LOOPBACK_DEVICE),), ((_PROTOCOL, ARP),), *seen):
-            for position, (offset, value) in enumerate(pattern):
-                rest_of_pattern = 2 * (len(pattern) - position) - 1
-                program += [(_LOAD_WORD, 0, 0, offset), (_JUMP_IF_EQUAL, 0, rest_of_pattern, value)]
-            program.append(_IGNORE)
-        self._attach([*program, (_RETURN, 0, 0, packet.HEADERS_BYTES)])
+        self._attach(b"".join([_PROLOGUE, *map(_ignoring, seen), _RECEIVE]))
 
-    def _attach(self, program: list[_Instruction]) -> None:
-        encoded = b"".join(struct.pack("HBBI", *fields, operand & 0xFFFFFFFF) for *fields, operand in program)
-        buffer = ctypes.create_string_buffer(encoded)
-        option = struct.pack("HP", len(program), ctypes.addressof(buffer))
+    def _attach(self, program: bytes) -> None:
+        buffer = ctypes.create_string_buffer(program)
+        option = struct.pack("HP", len(program) // _INSTRUCTION.size, ctypes.addressof(buffer))
         self.socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, option)
