@@ -44,6 +44,7 @@ LOST_WRITE = "lost write"
 STALE_READ = "stale read"
 OUT_OF_BOUNDS = "key outside the bounds of a scan"
 RESURRECTED = "a deleted key came back"
+UNDONE_WRITE = "an unacknowledged write was seen and then undone"
 #: With other models it is only a label, and does not enter the signatures of saved failures.
 _MODEL_NAMING_RESURRECTIONS = "etcd-register"
 #: The most severe first. A history with several anomalies is named after its most severe one.
@@ -363,6 +364,8 @@ def _classify(
             name = _register_anomaly(failing, history, model, load_end_ns)
             if name == LOST_WRITE and _expects_unwritten_value(failing, history, model):
                 label = "impossible cas"
+            elif name == LOST_WRITE and _undoes_unacknowledged_write(failing, history, model):
+                label = UNDONE_WRITE
             elif name == LOST_WRITE or (name == STALE_READ and load_end_ns is None):
                 delete = _undone_delete(failing, history, model)
             if delete is not None:
@@ -438,6 +441,23 @@ def _undone_delete(failing: Operation, history: History, model: Register) -> int
             last_update = next((o for o in reversed(earlier) if _values_written(o, model)), None)
             return last_update.invoke_index if last_update and last_update.f == "delete" else None
     return None
+
+
+def _undoes_unacknowledged_write(failing: Operation, history: History, model: Register) -> bool:
+    """Whether an operation found a value that only writes of unknown outcome can have replaced."""
+    code = model.register_code(failing)
+    if code is None or failing.ret is None:
+        return False
+    writes = [
+        o
+        for o in history.operations
+        if o.key == failing.key and o is not failing and o.call < failing.ret and _values_written(o, model)
+    ]
+    calls = [o.call for o in writes if code[1] in _values_written(o, model)]
+    written_at = min(calls, default=-1)  # or else it is the initial value
+    others = [o for o in writes if code[1] not in _values_written(o, model)]
+    is_replaced = any(o.ret is not None and o.ret > written_at for o in others)
+    return not is_replaced and any(o.ret is None for o in others)
 
 
 def _is_final(read: Operation, last: Operation, model: Register, load_end_ns: int | None) -> bool:
