@@ -22,7 +22,7 @@ from splitbrain.checkers.history import (
     CheckerCall,
     paired_places,
 )
-from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.history.assumptions import Doubt, assume_option
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.interpret.in_memory import with_declarations
@@ -94,11 +94,31 @@ def brief(verdict: Verdict) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(mask, lines)))
 
 
+#: By the meaning at which an error hints, how an adapter says what it means.
+_ADAPTER_REMEDIES = {
+    "absent": "may mean an absent key. If it does, return None from the adapter's read; if not, raise an error that "
+    "names the cause, such as a timeout",
+    "mismatch": "may mean that a cas found another value. If it does, return False from the adapter's cas; if not, "
+    "raise an error that names the cause, such as a timeout",
+}
+
+
 def in_terms_of_runs(question: str) -> str:
     """Spell the declarations in a question of the judge as a run takes them."""
     for option, is_atomic in ((assume_option(ATOMIC), True), (assume_option(NON_ATOMIC), False)):
         question = question.replace(option, f"{option} (in an adapter, `atomic_scans = {is_atomic}`)")
     return question.replace("--assume ", "--field assume=")
+
+
+def _cause_of(question: AmbiguousHistoryError) -> str:
+    """Return why a run has no verdict. If the meaning of an error is open, it is for the adapter to settle."""
+    doubts = [trial.assumption for trial in question.trials]
+    causes = [
+        f"the verdict depends on {doubt.subject}, which {_ADAPTER_REMEDIES[doubt.topic]}"
+        for doubt in doubts
+        if isinstance(doubt, Doubt) and doubt.topic in _ADAPTER_REMEDIES
+    ]
+    return ". Also, ".join(causes) or in_terms_of_runs(str(question))
 
 
 def judge_run(  # noqa: PLR0913 - all but two are keyword-only
@@ -144,7 +164,7 @@ def judge_run(  # noqa: PLR0913 - all but two are keyword-only
             checker=checker,
             model=name,
             operations=count,
-            cause=in_terms_of_runs(str(error)),
+            cause=_cause_of(error),
         ), None
     return judged.verdict(history), judged.history
 

@@ -176,7 +176,11 @@ def test_a_run_is_unknown_and_names_the_declaration(model, broken, correct, decl
     found = check_model(as_ops(broken), model_by_name(model))
     assert found.valid == "unknown"
     assert found.details["code"] == "ambiguous-history"
-    assert f"--field assume={declaration}" in found.details["cause"]
+    if "depends on the error" in found.details["cause"]:
+        assert "from the adapter's" in found.details["cause"]
+        assert "--" not in found.details["cause"]
+    else:
+        assert f"--field assume={declaration}" in found.details["cause"]
     assert (
         check_model(as_ops(broken), model_by_name(model), fields=[f"assume={declaration}"]).valid == "valid"
     )
