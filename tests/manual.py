@@ -50,7 +50,7 @@ SHORTER = {
 INVALID = re.compile(
     r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=\w+|scan_last="
 )
-AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$")
+AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$|ops\.csv$")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
 STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
 
@@ -138,6 +138,7 @@ def files(page):
             found["client-1.jsonl"] = '{"f": "read", "value": 1, "start": 20, "end": 40}\n'
         case "other-formats":
             found["scans.jsonl"] = next(block for block in blocks(page, "json") if '"scan"' in block)
+            found["ops.csv"] = blocks(page, "csv")[0]
         case "convert":
             found |= {"client.log": blocks(page, "text")[0], "layout.py": python[0]}
         case "own-workload":

@@ -4,6 +4,7 @@ Rules of this module
     1. Each line is one `Op`. An optional header line may name the model (docs/history-format.md).
     2. The last line may be truncated if its writer was killed. The lines before it are then read, with a note. Any
        other malformed line raises a `HistoryError` that names it.
+    3. A line that begins with ``#`` or ``//`` is a comment, unless a record follows that sign.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ from typing import Any
 
 import msgspec
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.formats import nesting
-from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
+from splitbrain.checkers.formats.parsed import NAN, NO_HEADER, Header, Parsed
 from splitbrain.checkers.formats.positions import json_offsets, line_of_record
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import HistoryError, NoHistoryError, OpType
@@ -28,6 +30,16 @@ from splitbrain.checkers.verdict.words import counted
 
 #: The errors of msgspec for invalid input; RecursionError is for deeply nested values.
 UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+_COMMENT = lazy_pattern(r"\s*(?:#|//)(?![#/\s]*\{)")
+
+
+def is_comment(line: bytes) -> bool:
+    """Whether a line is a comment (rule 3)."""
+    return not line.startswith(b"{") and _COMMENT.match(line[:200].decode(errors="replace")) is not None
+
+
+def _is_record(line: bytes) -> bool:
+    return bool(line.strip()) and not is_comment(line)
 
 
 class Line(msgspec.Struct, frozen=True, gc=False):
@@ -63,7 +75,7 @@ def line_in_json(data: bytes, place: int) -> str:
 
 
 def _nonblank_line(body: bytes, first_line: int, place: int) -> str:
-    filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if raw.strip())
+    filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if _is_record(raw))
     return f"line {next(itertools.islice(filled, place, None))}"
 
 
@@ -76,8 +88,12 @@ def parse_lines(data: bytes, source: str) -> Parsed:
     header, body, first_line = split_header(data, source)
     body, truncation = drop_cut_line(body, first_line, source)
     nesting.check_json_lines(body, source, first_line)
-    rows = {line: raw for line, raw in enumerate(body.split(b"\n"), first_line) if raw.strip()}
+    lines = {line: raw for line, raw in enumerate(body.split(b"\n"), first_line) if raw.strip()}
+    rows = {line: raw for line, raw in lines.items() if not is_comment(raw)}
     numbers = list(rows)
+    if numbers and numbers[0] > 1 and header is NO_HEADER and b'"splitbrain"' in rows[numbers[0]]:
+        if "splitbrain" in object_on(rows[numbers[0]], numbers[0], source):
+            raise HistoryError(f"{source}: line {numbers[0]} is a header: move it to the first line")
 
     return Parsed(
         [object_on(raw, line, source) for line, raw in rows.items()],
@@ -86,6 +102,8 @@ def parse_lines(data: bytes, source: str) -> Parsed:
         lambda place: f"line {numbers[0]}, operation {place}",
         header,
         truncation,
+        comment_count=len(lines) - len(rows),
+        may_have_nans=b"NaN" in body,
     )
 
 
@@ -95,7 +113,7 @@ def object_on(raw: bytes, line: int, source: str) -> dict[Any, Any]:
         value = any_decoder.decode(raw)
     except UNREADABLE as error:
         try:
-            value = json.loads(raw.strip().removesuffix(b","), **TOLERANT_OPTIONS)
+            value = json.loads(raw.strip().removesuffix(b","), **tolerant_options(NAN))
         except (ValueError, RecursionError):
             raise bad_line(source, line, raw, error) from None
     if isinstance(value, dict):
@@ -120,7 +138,7 @@ def parse_json(data: bytes, source: str) -> Parsed:
     except UNREADABLE:
         document = None
     records = (
-        document if isinstance(document, list) else list(top_level_values(text_of(data, source), source))
+        document if isinstance(document, list) else list(top_level_values(text_of(data, source), source, NAN))
     )
     header, header_count = NO_HEADER, 0
     if records and isinstance(records[0], dict) and "splitbrain" in records[0]:
@@ -141,12 +159,14 @@ def parse_json(data: bytes, source: str) -> Parsed:
                 f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}, but each "
                 "event of a JSON history must be an object"
             )
-    return Parsed(records, "json", where, where_inside, header)
+    return Parsed(
+        records, "json", where, where_inside, header, may_have_nans=document is None and b"NaN" in data
+    )
 
 
-def top_level_values(text: str, source: str) -> Iterator[Any]:
-    """Yield the top-level values; of an array, yield its elements instead."""
-    decoder = json.JSONDecoder(**TOLERANT_OPTIONS)
+def top_level_values(text: str, source: str, nan: str | None = None) -> Iterator[Any]:
+    """Yield the top-level values; of an array, yield its elements instead. `nan` stands for ``NaN``."""
+    decoder = json.JSONDecoder(**tolerant_options(nan))
     at = _skip_separators(text, 0)
     while at < len(text):
         try:
@@ -168,17 +188,15 @@ def _skip_separators(text: str, at: int) -> int:
     return at
 
 
-def _parse_constant(word: str) -> None:
-    """Read ``NaN`` as null, since tables use it for a missing value, and reject infinities."""
-    if word != "NaN":
-        raise ValueError(f"{word} is not a value")
+def tolerant_options(nan: str | None) -> dict[str, Any]:
+    """Return the options with which `json` keeps all digits, reads ``NaN`` as `nan`, and rejects infinities."""
 
+    def parse_constant(word: str) -> str | None:
+        if word != "NaN":
+            raise ValueError(f"{word} is not a value")
+        return nan
 
-TOLERANT_OPTIONS: dict[str, Any] = {
-    "parse_constant": _parse_constant,
-    "parse_float": number,
-    "parse_int": number,
-}
+    return {"parse_constant": parse_constant, "parse_float": number, "parse_int": number}
 
 
 def split_header(data: bytes, source: str) -> tuple[Header, bytes, int]:
@@ -230,7 +248,7 @@ def is_cut(line: bytes) -> bool:
     try:
         msgspec.json.decode(line)
     except UNREADABLE:
-        return not line.endswith(b"\n")
+        return not line.endswith(b"\n") and not is_comment(line)
     return False
 
 

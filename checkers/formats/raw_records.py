@@ -23,6 +23,8 @@ _FORMATS_BY_SUFFIX = {
     ".csv": "csv",
     ".tsv": "csv",
 }
+#: So many rows show whether the first one is a header.
+_COMPARED_ROWS = 20
 
 
 class RawRecords(NamedTuple):
@@ -75,7 +77,7 @@ def _split_json_lines(data: bytes, name: str) -> RawRecords:
     data, truncation = jsonl.drop_cut_line(data, 1, name)
     nesting.check_json_lines(data, name)
     lines = _nonblank_lines(text_of(data, name), truncation)
-    decoder = json.JSONDecoder(**jsonl.TOLERANT_OPTIONS)
+    decoder = json.JSONDecoder(**jsonl.tolerant_options(None))
     records = []
     for position, line in enumerate(lines.records):
         try:
@@ -112,14 +114,19 @@ def _split_table(data: bytes, name: str) -> RawRecords:
     if table.ends_in_cut_row(text, [row for _, row in rows]):
         rows.pop()
         truncation = f"{name}: the last row is truncated, so it was not checked"
-    header = rows.pop(0)[1] if rows else []
-    if len(set(header)) < len(header):
+    header = rows[0][1] if rows else []
+    positions = []
+    if rows and table.lacks_header([row for _, row in rows[:_COMPARED_ROWS]]):
+        positions = table.names_by_position(len(header))
+    elif len(set(header)) == len(header):
+        rows = rows[1:]
+    else:
         raise _malformed(name, f"the header names the column {max(header, key=header.count)!r} twice")
     records, numbers = [], []
     for number, row in rows:
         if len(row) != len(header):
             raise _malformed(name, f"row {number} does not have the {len(header)} cells of the header")
-        records.append(dict(zip(header, row, strict=True)))
+        records.append(dict(zip(header, row, strict=True)) | dict(zip(positions, row, strict=False)))
         numbers.append(number)
     return RawRecords(records, lambda position: f"row {numbers[position]}", truncation)
 

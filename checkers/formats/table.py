@@ -21,7 +21,8 @@ from splitbrain.checkers.history.values import number
 
 SEPARATORS = ",;\t|"
 #: Words that stand for null in the output of some programs.
-NULL_WORDS = frozenset({"nil", "None", "NULL", "NaN", "nan", "<NA>"})
+NAN_WORDS = frozenset({"NaN", "nan"})
+NULL_WORDS = NAN_WORDS | {"nil", "None", "NULL", "<NA>"}
 _BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
 _CELL_BYTES_MAX = 1 << 30
 #: Numbers as spreadsheets write them where the comma is the decimal sign: 2,5 and 1.200 and 1.200,5.
@@ -31,6 +32,7 @@ _DECIMAL_POINT = r"-?\d+\.\d+"
 #: A cell with a longer exponent, such as the hexadecimal ID 12e45678, is text.
 _NUMBER = re.compile(r"-?[0-9]{1,4000}(?:\.[0-9]{1,4000})?(?:[eE][+-]?[0-9]{1,2})?")
 _LONG_EXPONENT = re.compile(r"-?[0-9]+(?:\.[0-9]+)?[eE][0-9]{3,}")
+_NUMBER_OR_TIME = re.compile(r"[+-]?[0-9][0-9.,:/ TZ+-]*")
 #: A large number as spreadsheets save it, with most of its digits lost.
 ROUNDED = re.compile(r"[0-9](?:[.,][0-9]{1,6})?E\+[0-9]{2}")
 
@@ -48,6 +50,29 @@ def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> It
                 yield line, row
     except csv.Error as error:
         raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None
+
+
+def is_comment(row: Sequence[str], width: int) -> bool:
+    """Whether a row of a table with so many columns is a comment. A row with most cells never is."""
+    return 2 * len(row) <= width and row[0].lstrip().startswith(("#", "//"))
+
+
+def lacks_header(rows: Sequence[Sequence[str]]) -> bool:
+    """Whether the first of these rows is data: it has a number or a time, or shares cells with the others.
+
+    >>> lacks_header([["put", "x", "1"]]), lacks_header([["op", "key"], ["put", "key"]])
+    (True, False)
+    """
+    first, *others = rows
+    if any(_NUMBER_OR_TIME.fullmatch(cell.strip()) for cell in first):
+        return True
+    cells = {cell for row in others if row != first for cell in enumerate(row)}
+    return sum(bool(cell.strip()) and (column, cell) in cells for column, cell in enumerate(first)) > 1
+
+
+def names_by_position(count: int) -> list[str]:
+    """Return the names of the columns of a table without a header."""
+    return [f"col{number}" for number in range(1, count + 1)]
 
 
 def spaces_in_quotes(text: str, separator: str) -> Iterator[tuple[int, int, str]]:
@@ -129,6 +154,7 @@ class JsonRows:
     Its methods raise `ValueError` for text that only `rows_of` understands. `kinds` are as for `RowTranslator`.
 
     Attributes:
+        null_words: those that have occurred.
         odd_numbers: the cells that are compared, and spell a number in an unusual way, with their counts.
     """
 
@@ -136,7 +162,7 @@ class JsonRows:
         self.odd_numbers: Counter[bytes] = Counter()
         self._cached = lru_cache(1 << 10)(self._parse)
         self._file, self._rest = file, b""
-        self.has_null_words = False
+        self.null_words: set[str] = set()
         #: The signs of digit grouping that have not occurred yet; None if commas separate the cells.
         self._unseen_signs = None if separator == "," else [rb",\d", rb"\.\d{3}\b"]
         words = [word.encode() for word in (*NULL_WORDS, *_BOOLEANS, "true", "false", "null")]
@@ -156,7 +182,8 @@ class JsonRows:
             raise ValueError("a cell is nested too deeply, or is rounded")
         value = value_of(text)
         if isinstance(value, str) and value in NULL_WORDS:
-            self.has_null_words, value = True, None
+            self.null_words.add(value)
+            value = None
         spelled = number_in(text.strip())
         if spelled is None or isinstance(value, str):
             return _encode(value), spelled is not None

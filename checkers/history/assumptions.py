@@ -56,6 +56,8 @@ NAMED_ASSUMPTIONS = {
         "no-sentinels", "a result such as -1 is a value, and does not stand for none"
     ),
     "zeros": NamedAssumption("zero-is-absent", "0 and the empty string equal a missing value"),
+    "absent_nans": NamedAssumption("nan-is-absent", "NaN stands for a missing value"),
+    "stored_nans": NamedAssumption("nan-is-a-value", "NaN is a value like any other"),
     "equal_numbers": NamedAssumption(
         "equal-numbers", "cells that are the same number are equal, as 1.1 and 1.10"
     ),

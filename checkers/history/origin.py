@@ -73,6 +73,8 @@ class Origin:
         lacks_start_times: whether the input has only completions, so that stale reads cannot be detected.
         has_whole_operations: whether a record is an operation with both of its times, indexed by its position.
         name_field: the field that names the operations, if ``--field`` could rename them; else "".
+        result_field: the field that holds what reads return; "" if there is no file.
+        nans: by its index and type, the value of each event that has a NaN, which the events have as null.
         open_cell: see `OpenCell`.
         statement_cells: for a log of statements, by the index of each event and whether it is an invocation.
         statement_field: the name of its field with the IDs of transactions, or else with counts of rows; or "".
@@ -87,6 +89,8 @@ class Origin:
     lacks_start_times: bool = False
     has_whole_operations: bool = False
     name_field: str = ""
+    result_field: str = ""
+    nans: Mapping[tuple[int, str], Any] = field(default_factory=dict)
     open_cell: OpenCell | None = None
     statement_cells: Mapping[tuple[int, bool], StatementCells] = field(default_factory=dict)
     statement_field: str = ""

@@ -53,12 +53,12 @@ SPELLINGS: Mapping[str, str] = {
 #: For a name that a model does not know, the names to try instead, in order.
 _SYNONYMS = {
     **{name: (usual,) for name, usual in SPELLINGS.items()},
-    **dict.fromkeys(("poll", "take"), ("dequeue",)),
+    **dict.fromkeys(("poll", "take", "pop"), ("dequeue",)),
     "get": ("read", "dequeue"),
     "read": ("get",),
     "put": ("write", "enqueue"),
     "set": ("write",),
-    "add": ("enqueue",),
+    **dict.fromkeys(("add", "push"), ("enqueue",)),
     "insert": ("add",),
     "delete": ("remove",),
     "remove": ("delete",),

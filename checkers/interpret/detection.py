@@ -41,12 +41,9 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
         return "csv"
     if is_log(data.decode("utf-8", "replace")):  # its first event may come after the head
         return "jepsen-log"
+    if table.start_of(text, mapping):
+        return "csv"
     first = text.strip().partition("\n")[0]
-    if table.is_row(first):
-        raise NoHistoryError(
-            f"{source}: the table has no header row (it begins with {first[:40]!r}); add a first row "
-            "of column names, such as process,type,f,value"
-        )
     if problem := table.missing_roles(text, mapping):
         raise NoHistoryError(f"{source}: {problem}; {CONVERT_ADVICE}")
     raise NoHistoryError(
@@ -60,6 +57,7 @@ def format_of_head(text: str) -> str | None:
     """Return the format that the start of a text shows, or None."""
     # Skip leading whitespace and EDN comments.
     body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
+    below_comments = re.sub(r"\A(?:\s|(?:#|//)[^\n]*+)*+", "", body)
     # The first test that passes decides. A log may begin like JSON or EDN, and a cell of any format may quote a logged
     # operation. So the surest sign of a log is tested first, and the weakest last.
     forms: tuple[tuple[str, Callable[[], object]], ...] = (
@@ -68,7 +66,7 @@ def format_of_head(text: str) -> str | None:
             "json",
             lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _spans_lines(body)),
         ),
-        ("jsonl", lambda: re.match(r'\{\s*"', body)),
+        ("jsonl", lambda: re.match(r'\{\s*"', below_comments)),
         # A map with a keyword as its first key, perhaps in a list and after discarded forms or a tag; or an empty list.
         ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
         ("edn", lambda: is_old_edn(body)),

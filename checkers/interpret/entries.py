@@ -17,11 +17,11 @@ from typing import Any
 from splitbrain.checkers.history import HistoryError, NoHistoryError, is_transaction
 from splitbrain.checkers.history.assumptions import field_options
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.history.values import freeze, same, show
 from splitbrain.checkers.interpret.context import Context
 from splitbrain.checkers.interpret.habits import Entry, Habits, Shape, stored_value
 from splitbrain.checkers.interpret.layout import Cells, Layout, Row
-from splitbrain.checkers.interpret.names import FLAG_ROLES, FLAGS, word
+from splitbrain.checkers.interpret.names import FLAG_ROLES, FLAGS, spelling, word
 from splitbrain.checkers.interpret.outcomes import Outcomes
 from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.requests import CONDITION_ROLES, recorded_request, request_of
@@ -93,7 +93,7 @@ class Entries:
             is_table=is_table,
         )
         ask_about_maps(context, self.shapes, self._records.shapes)
-        completions = ((shape.f, shape.cells) for shape in self.shapes if shape.type != "invoke")
+        completions = (shape for shape in self.shapes if shape.type != "invoke")
         responses = Responses(context, Outcomes(layout, mapping, self._questions, completions))
         request = request_of if self._is_built_in else recorded_request
         entries = []
@@ -110,7 +110,21 @@ class Entries:
                 ):  # as the 0 or 1 of a setnx
                     self._records.need_each_record()
                 responses.complete(entries[-1], shape)
+        if self._is_built_in and "previous_values" not in mapping.ignored:
+            self._drop_new_values(entries)
         return entries
+
+    def _drop_new_values(self, entries: Sequence[Entry]) -> None:
+        """Take the results of swaps for acknowledgments, if a flag reports them, and all repeat their new value."""
+        if all(spelling(source.path) != "swapped" for source in self._layout.sources("outcome")):
+            return
+        swaps = [one for one in entries if (one.f, one.type) == ("cas", "ok") and one.is_unexplained]
+        if not swaps:
+            return
+        self._records.need_each_record()
+        if all(isinstance(one.argument, list) and same([one.result], one.argument[1:]) for one in swaps):
+            for one in swaps:
+                one.result = one.argument
 
     def _read_flags(self, role: str) -> None:
         """Make the value of this role True, False or None in each row of a client."""

@@ -18,6 +18,7 @@ import msgspec
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.history import READS, WRITES, OpType
 from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.synonyms import LOOKUPS
 from splitbrain.checkers.interpret.layout import Cells, Row
 from splitbrain.checkers.interpret.names import word
 from splitbrain.checkers.interpret.records import Records
@@ -66,6 +67,16 @@ def is_padding(value: Any) -> bool:
     return type(value) in (int, str) and not value
 
 
+def is_key_alone(value: Any) -> bool:
+    """Whether a value is Jepsen's ``[key, null]``."""
+    return isinstance(value, list) and len(value) == 2 and value[1] is None
+
+
+def is_answer(value: Any) -> bool:
+    """Whether the value of a read can only be what it found."""
+    return not (value is None or is_padding(value) or is_key_alone(value))
+
+
 def response_of(shape: Shape) -> Any:
     """Return what a record has as its result. That of an event may be its value."""
     return shape.row.get("result", None if shape.type is None else shape.row.get("value"))
@@ -90,9 +101,11 @@ class Habits:
         written: the words, the padding and the false among the values that it stores.
         with_results: the operations that have the field for results.
         reporting: those that return more than an acknowledgment or padding there.
+        answering_beside: the lookups that have a word for an outcome there, and their data in the field for values.
         acknowledging: those that return ``OK`` or true.
         finding: those whose flag ``found`` is ever true.
         unconditional: those that are ever invoked without the field for an expected value.
+        finds_zero: whether a read ever returns 0, which is then a value of its keys.
         may_pad_old: whether that field ever has a real value, or is on a cas or a read.
     """
 
@@ -101,10 +114,11 @@ class Habits:
         self.written: set[Hashable] = set()
         self.with_results: set[str] = set()
         self.reporting: set[str] = set()
+        self.answering_beside: set[str] = set()
         self.acknowledging: set[str] = set()
         self.finding: set[str] = set()
         self.unconditional: set[str] = set()
-        self.may_pad_old = False
+        self.may_pad_old = self.finds_zero = False
         self.flags_writes = self.reads_padding = self.pads_writes = self.stores_maps = self.has_text_keys = (
             False
         )
@@ -118,6 +132,7 @@ class Habits:
                 response = response_of(shape)
                 if response is True or (is_outcome_word(response) and word(response) == "ok"):
                     self.acknowledging.add(shape.f)
+        self.answering_beside -= self.reporting
         self.pads_writes &= self.reporting.isdisjoint(WRITES)
         self._add_swapped(shapes, records)
 
@@ -162,6 +177,10 @@ class Habits:
             self.with_results.add(f)
         if result and result is not True and not is_outcome_word(result):
             self.reporting.add(f)
+        if f in LOOKUPS and is_outcome_word(result) and is_answer(row.get("value")):
+            self.answering_beside.add(f)
+        answer = row.get("value") if result is None else result
+        self.finds_zero |= f in READS and type(answer) is int and answer == 0
         if row.get("found") is True:
             self.finding.add(f)
         self.flags_writes |= f in WRITES and row.get("found") is not None

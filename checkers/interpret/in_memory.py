@@ -31,6 +31,7 @@ from splitbrain.checkers.interpret.conventions import apply_conventions, fill_in
 from splitbrain.checkers.interpret.files import convert_texts, parse_history
 from splitbrain.checkers.interpret.joining import read_joined
 from splitbrain.checkers.interpret.meanings import with_stated_meanings
+from splitbrain.checkers.interpret.nans import STORED_NANS, with_nans
 from splitbrain.checkers.interpret.options import FieldMapping, Fields, mapping_of
 from splitbrain.checkers.interpret.plain_events import needs_rules, with_rules
 from splitbrain.checkers.interpret.questions import Questions
@@ -89,7 +90,8 @@ def with_declarations(history: History, mapping: FieldMapping) -> History:
     """Apply what the mapping says about results and errors to a history that is already built."""
     if not mapping.has_meanings and not mapping.ignored:
         return history
-    declared = history.with_lines(with_stated_meanings(history.lines, mapping))
+    lines = with_nans(history) if STORED_NANS in mapping.ignored else history.lines
+    declared = history.with_lines(with_stated_meanings(lines, mapping))
     declared.ignored |= mapping.ignored
     return declared
 

@@ -22,8 +22,9 @@ from splitbrain.checkers.interpret.files import convert_texts, read_texts, unrea
 from splitbrain.checkers.interpret.layout import TIME_ROLES
 from splitbrain.checkers.interpret.names import CLIENT_ROLES, field_of, role_of
 from splitbrain.checkers.interpret.options import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.reader import Reading, records_inside
+from splitbrain.checkers.interpret.reader import Reading
 from splitbrain.checkers.interpret.records import Record
+from splitbrain.checkers.interpret.sifting import list_of_operations
 from splitbrain.checkers.verdict.words import counted
 
 
@@ -110,8 +111,8 @@ class _Parts:
         parts = {}
         for name, text, form in self._texts():
             parsed = readers.parse(text.data, form, name, self._mapping)
-            if (inside := records_inside(parsed.records)) is not None:
-                parsed = _unwrapped(parsed, inside)
+            if (member := list_of_operations(parsed.records, self._mapping, name)) is not None:
+                parsed = _unwrapped(parsed, member)
             # `text.cut` means that the compressed file ended early.
             parts[name] = parsed._replace(
                 truncation=parsed.truncation or f"{name}: the file is truncated" * text.cut
@@ -149,7 +150,14 @@ class _Parts:
                 truncation = part.truncation
         questions = [question for part in parts for question in part.questions]
         joined = Parsed(
-            records, parts[0].format, self._where, header=header, truncation=truncation, questions=questions
+            records,
+            parts[0].format,
+            self._where,
+            header=header,
+            truncation=truncation,
+            questions=questions,
+            comment_count=sum(part.comment_count for part in parts),
+            may_have_nans=any(part.may_have_nans for part in parts),
         )
 
         # The order of the lines says nothing across files, so times or a common index must give one.
@@ -174,14 +182,13 @@ class _Parts:
         return part.records
 
 
-def _unwrapped(parsed: Parsed, inside: Sequence[Record]) -> Parsed:
+def _unwrapped(parsed: Parsed, member: Any) -> Parsed:
     """Take the records out of a file that is one map. Its other fields, such as the client, apply to each of them."""
-    common = {name: value for name, value in parsed.records[0].items() if value is not inside}
+    common = {name: value for name, value in parsed.records[0].items() if name != member}
     initial = common.pop("initial", None)
     header = parsed.header if initial is None else Header("history", initial=initial)
-    return parsed._replace(
-        records=[{**common, **record} for record in inside], where=parsed.where_inside, header=header
-    )
+    inside = parsed.inside(member)
+    return inside._replace(records=[{**common, **record} for record in inside.records], header=header)
 
 
 def _without_order(source: str) -> HistoryError:

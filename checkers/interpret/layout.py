@@ -33,7 +33,6 @@ from splitbrain.checkers.interpret.names import (
     field_of,
     role_of,
     spelling,
-    word,
     words_of,
 )
 from splitbrain.checkers.interpret.options import FieldMapping, Source
@@ -112,6 +111,15 @@ def _holds_fields(path: str, members: Mapping[Any, Any]) -> bool:
     return role_of(path) is None and all(role_of(field_of(name)) == ANNOTATION for name in members)
 
 
+def expect_few_fields(paths: Collection[str], source: str) -> None:
+    """Raise a `HistoryError` if there are more than `FIELDS_MAX`."""
+    if len(paths) > FIELDS_MAX:
+        raise HistoryError(
+            f"{source}: the operations have more than {FIELDS_MAX} different fields, such as "
+            f"{list(paths)[-1]}: remove those that do not describe an operation"
+        )
+
+
 class Layout:
     """The roles of the fields with these `paths`. With `has_invocations`, the records are events.
 
@@ -126,17 +134,14 @@ class Layout:
     def __init__(
         self, paths: Collection[str], mapping: FieldMapping, questions: Questions, *, has_invocations: bool
     ) -> None:
-        if len(paths) > FIELDS_MAX:
-            raise HistoryError(
-                f"{questions.source}: the operations have more than {FIELDS_MAX} different fields, such as "
-                f"{list(paths)[-1]}: remove those that do not describe an operation"
-            )
+        expect_few_fields(paths, questions.source)
         self._mapping, self.questions = mapping, questions
         self.unknown: list[str] = []
         self.annotations: list[str] = []
         self._sources: dict[str, list[Source]] = defaultdict(list)  # by role
         self._add_by_name(paths)
         self._add_by_option()
+        self.has_invocations = has_invocations
         self.is_whole = not has_invocations and self._settle_times()
         if not self.is_whole:
             self._settle_times_of_events()
@@ -337,28 +342,3 @@ class Layout:
 
 def _shown(value: Any) -> str:
     return show(freeze(value), 30)
-
-
-def ask_about_field(questions: Questions, path: str, values: Sequence[Any], where: str) -> None:
-    """Ask for the role of a field. `values` are some that it has, and the first of them is on the record `where`."""
-    # A flag or a code has its success in the option. Words get a question of their own, if they are not known.
-    success = next((f":{word(one)}=ok,*=fail" for one in values if one is True or word(one) == "0"), "")
-    group = path.partition(".")[0]
-    whole = (
-        f"{field_options([f'result={group}'])} if it is a part of the result, "
-        if group != path and group in RESPONSES
-        else ""
-    )
-    subject = f'the field "{path}" (such as {_shown(values[0])} on {where})'
-    alike = [other for other in questions.unknown_fields if not whole or other.startswith(f"{group}.")]
-    if alike and path not in alike:
-        questions.ask(path, f"likewise {subject}")
-    questions.ask(
-        path,
-        f"{subject} could change the verdict: give {field_options([f'key={path}'])} if it selects the object, "
-        f"{field_options([f'argument={path}'])} or {field_options([f'result={path}'])} if it is the argument or the "
-        f"result, {field_options([f'outcome={path}{success}'])} if it says whether the operation took "
-        f"effect, {whole}or another role of docs/other-formats.md (a condition may need --convert); or "
-        f"{field_options([f'ignore={path}'])} if it has no bearing on what operations did or saw",
-    )
-    questions.unknown_fields.append(path)

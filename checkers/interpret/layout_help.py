@@ -1,4 +1,4 @@
-"""The help that follows every refusal of a layout: a table of the file's columns, and a converter for it.
+"""The help on a layout that no option describes: a table of the file's columns, and a converter for it.
 
     column     role    sample              def convert(record):
     terminal   unused  1                       TODO  # use "terminal", or delete this line if that does not matter
@@ -22,7 +22,7 @@ from itertools import islice
 from typing import Any
 
 from splitbrain.checkers.formats.raw_records import split_records
-from splitbrain.checkers.formats.table import NULL_WORDS
+from splitbrain.checkers.formats.table import NULL_WORDS, names_by_position
 from splitbrain.checkers.formats.unpack import Text
 from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.history.assumptions import CONVERT_ADVICE
@@ -66,7 +66,7 @@ _SPLIT_LINE = (
 
 def is_about_layout(error: HistoryError) -> bool:
     """Whether a converter is a way out of this error."""
-    return bool(getattr(error, "unused_fields", ())) or "--convert FILE.py:FUNCTION" in str(error)
+    return "--convert FILE.py:FUNCTION" in str(error)
 
 
 def with_help(error: HistoryError, data: bytes, name: str, mapping: FieldMapping) -> tuple[str, str]:
@@ -78,7 +78,7 @@ def with_help(error: HistoryError, data: bytes, name: str, mapping: FieldMapping
     member = _member_with_records(records)
     if member is not None:
         records = records[0][member][:_RECORDS_MAX]
-    layout = _Layout(records, file_format, mapping, getattr(error, "unused_fields", None))
+    layout = _Layout(records, file_format, mapping, getattr(error, "unused_fields", None) or None)
 
     if len(records) < 2 or not 0 < len(layout.columns) <= _COLUMNS_MAX:
         return message, skeleton
@@ -100,11 +100,18 @@ def _records_of(data: bytes, name: str) -> tuple[str, list[Mapping[Any, Any]]]:
             records = split_records(Text(data, False), file_format, name).records[:_RECORDS_MAX]
             if file_format == "text":
                 records = list(map(_words, records))
+            elif file_format == "csv":
+                records = list(map(_by_position, records))
             if not records or not all(isinstance(record, Mapping) for record in records):
                 continue
             if max(map(len, records)) >= 3 or _member_with_records(records) is not None:
                 return file_format, [record for record in records if "splitbrain" not in record]  # our header
     return "", []
+
+
+def _by_position(row: dict[str, str]) -> dict[str, str]:
+    """Return only the cells that are named by their positions, if the table has no header."""
+    return {name: row[name] for name in names_by_position(len(row)) if name in row} if "col1" in row else row
 
 
 def _words(line: str) -> dict[str, str]:
@@ -154,7 +161,7 @@ def _is_json(cell: str) -> bool:
 
 
 class _Layout:
-    """The columns of one file. `unused` are those that a reader has left out; None if no reader got so far.
+    """The columns of one file. `unused` are those that a reader has left out; None if the error does not say.
 
     Attributes:
         columns: the cells of each column that are not empty.

@@ -65,6 +65,9 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
 def _restated(op: Op, mapping: FieldMapping) -> Op:
     if op.type == "ok" and op.f in LOOKUPS and spelling_of_result(op.value) in mapping.sentinels:
         return replace(op, value=None)
+    if op.f == "cas" and isinstance(op.value, list) and op.value:
+        if spelling_of_result(op.value[0]) in mapping.sentinels:  # it expects an absent key
+            op = replace(op, value=[None, *op.value[1:]])
     if op.error is None or op.type not in ("fail", "info") or type(op.process) is not int:
         return op
     f = usual_name(op.f)  # a statement is declared before it is renamed

@@ -5,8 +5,11 @@
     client   op  key  result  start  end     host        zone
     process  f   key  result  call   return  annotation  none, so the reader asks
 
-A *path* such as ``input.key`` names a field inside a request or a response. An *annotation* says how an operation was
-served, and never what it did or saw. To fix a misread file, add a name here, or let the reader ask.
+A *path* such as ``input.key`` names a field inside a request or a response, and ``input_key`` means the same. The
+words ``op_``, ``cas_``, ``_value`` and ``_code`` add nothing to the names that they can stand beside.
+
+An *annotation* says how an operation was served, and never what it did or saw. To fix a misread file, add a name here,
+or let the reader ask.
 """
 
 from __future__ import annotations
@@ -53,8 +56,8 @@ _NAMES = {
     "key": "key k",
     "value": "value val v",
     "argument": "arg argument input request args",
-    "result": "result output response reply answer",
-    "old": "old from expected",
+    "result": "result output out response reply answer observed got returnvalue retval",
+    "old": "old from expected expect",
     "new": "new to",
     "if_value": "ifvalue ifeq ifequal ifequals",
     "if_match": "ifmatch",
@@ -85,6 +88,16 @@ _NAMES = {
     "rtt rttms rttus rttns timeoutms timeouts",
 }
 _ROLES = {name: role for role, names in _NAMES.items() for name in names.split()} | {"": ANNOTATION}
+
+#: The words that add nothing to a name, each with the roles of the names that it may precede, or follow.
+_PREFIXES = {"cas": ("old", "new", "outcome", "result")}
+_SUFFIXES = {
+    **dict.fromkeys(("value", "val"), ("old", "new", "argument", "result")),
+    **dict.fromkeys(("code", "type", "kind", "text"), ("error",)),
+    "count": (ANNOTATION,),
+}
+#: After ``cas_``, each of these is the flag ``swapped``.
+_SUCCESSES = ("ok", "success", "succeeded", "applied")
 
 #: The parts of names that stand for a parameter of an operation. It changes what the operation does, even if it is
 #: the same on every line.
@@ -131,12 +144,43 @@ def word(value: Any) -> str:
 def spelling(path: str) -> str:
     """Return the last name of a path as the table spells it.
 
-    >>> spelling("output.is_swapped"), spelling("input.range_end")
-    ('swapped', 'rangeend')
+    >>> spelling("output.is_swapped"), spelling("input.range_end"), spelling("result_found")
+    ('swapped', 'rangeend', 'found')
     """
-    name = path.rpartition(".")[2]
+    return _spelled(_simplified(path).rpartition(".")[2])
+
+
+def _spelled(name: str) -> str:
     plain = name.replace("_", "")
     return plain if plain in _ROLES else re.sub(r"^(?:is|was)_|\?$", "", name).replace("_", "")
+
+
+@lru_cache(1 << 10)
+def _simplified(path: str) -> str:
+    """Return the path that a compound name stands for; any other path stays as it is.
+
+    >>> [_simplified(path) for path in ("input_val", "op_key", "expected_value", "cas_ok", "key_value")]
+    ['input.val', 'key', 'expected', 'swapped', 'key_value']
+    """
+    group, dot, name = path.rpartition(".")
+    if "_" not in name or _role_of_simple(path) is not None:
+        return path
+    prefix, _, after_prefix = name.partition("_")
+    before_suffix, _, suffix = name.rpartition("_")
+    if prefix in ("op", "operation") and not group:
+        return "kind" if after_prefix in ("type", "name") else _simplified(after_prefix)
+    if prefix == "cas" and after_prefix in _SUCCESSES:
+        return f"{group}{dot}swapped"
+    # Beside other fields, "request_start" is rather a time than the bound of a scan.
+    if prefix in (*REQUESTS, *RESPONSES) and not group and after_prefix != "start":
+        return _simplified(f"{prefix}.{after_prefix}")
+    for rest, roles in (
+        (after_prefix, _PREFIXES.get(prefix, ())),
+        (before_suffix, _SUFFIXES.get(suffix, ())),
+    ):
+        if _ROLES.get(_spelled(rest)) in roles:
+            return f"{group}{dot}{rest}"
+    return path
 
 
 @lru_cache(1 << 10)
@@ -146,8 +190,12 @@ def role_of(path: str) -> str | None:
     >>> [role_of(path) for path in ("val", "input.value", "output.value", "meta.host", "meta.key", "errno")]
     ['value', 'argument', 'result', 'annotation', None, None]
     """
+    return _role_of_simple(_simplified(path))
+
+
+def _role_of_simple(path: str) -> str | None:
     group, _, name = path.rpartition(".")
-    role = _ROLES.get(spelling(name)) or time_role(name)
+    role = _ROLES.get(_spelled(name)) or time_role(name)
     if not group:
         return role
     if _ROLES.get(group.partition(".")[0]) == ANNOTATION or role in (ANNOTATION, "duration", "node"):

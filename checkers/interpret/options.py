@@ -15,7 +15,7 @@ import msgspec
 from splitbrain.checkers.history import HistoryError, ModelTerms
 from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
-from splitbrain.checkers.interpret.names import SCAN_ROLES, field_of, word
+from splitbrain.checkers.interpret.names import SCAN_ROLES, field_of, role_of, word
 from splitbrain.checkers.interpret.times import UNITS_NS, unit_of
 
 #: The roles that ``--field`` can give; see docs/other-formats.md.
@@ -28,6 +28,8 @@ ROLES = (
 ERROR_ROLES = ("absent", "mismatch")
 #: The outcomes into which a mapping can translate a field's values.
 MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
+#: The meaning of the name of an operation whose records are to be skipped, as in ``f=op:partition=ignore``.
+SKIPPED = "ignore"
 
 #: The words of the assumptions that a header may declare.
 DECLARABLE = (
@@ -49,6 +51,8 @@ DECLARABLE = (
     "hidden_conditions",
     "unique_inserts",
     "replacing_inserts",
+    "absent_nans",
+    "stored_nans",
 )
 
 _ANY_WORD = "*"
@@ -134,22 +138,32 @@ class FieldMapping(msgspec.Struct, frozen=True, dict=True):
         """Add the declarations of a header, except for meanings of errors or results that this mapping ignores.
 
         Raises:
-            HistoryError: a declaration is not about results or errors.
+            HistoryError: a declaration is not about results, errors or unknown fields.
         """
-        declarable = {"assume": [NAMED_ASSUMPTIONS[word].name for word in DECLARABLE], "ignore": DECLARABLE}
+        assumptions = [NAMED_ASSUMPTIONS[word].name for word in DECLARABLE]
         for text in texts:
             role, _, rest = text.partition("=")
-            is_declarable = set(rest.split(",")).issubset(declarable.get(role, ()))
-            if not is_declarable and not (role in ERROR_ROLES and rest):
+            if role == "assume":
+                is_declarable = set(rest.split(",")).issubset(assumptions)
+            elif role == "ignore":
+                is_declarable = all(map(_may_header_ignore, rest.split(",")))
+            else:
+                is_declarable = role in ERROR_ROLES and bool(rest)
+            if not is_declarable:
                 raise HistoryError(
                     f"{source}: the header cannot declare {text[:60]!r}: its fields take absent=TEXT, mismatch=TEXT, "
-                    f"and assume= with {', '.join(declarable['assume'])}; give other roles with --field"
+                    f"ignore= with fields of your own, and assume= with {', '.join(assumptions)}; "
+                    "give other roles with --field"
                 )
         both = self.extended(texts)
         errors = self.errors if "reasons" in self.ignored else both.errors
         sentinels = self.sentinels if "sentinels" in self.ignored else both.sentinels
         ignored = both.ignored - ({ATOMIC} - self.ignored) if NON_ATOMIC in self.ignored else both.ignored
         return msgspec.structs.replace(both, ignored=ignored, errors=errors, sentinels=sentinels)
+
+    def role_of(self, path: str) -> str | None:
+        """Return the role that an option gives a field, or else its name."""
+        return next((source.role for source in self.sources if source.path == path), role_of(path))
 
     @property
     def has_meanings(self) -> bool:
@@ -178,6 +192,14 @@ def mapping_of(fields: Fields, terms: ModelTerms | None = None) -> FieldMapping:
     if not isinstance(fields, FieldMapping):
         fields = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
     return fields if terms is None else msgspec.structs.replace(fields, terms=terms)
+
+
+def _may_header_ignore(name: str) -> bool:
+    """Whether it is the word of an assumption that a header may declare, or a field whose name means nothing."""
+    path = _normalize_path(name)
+    if path in NAMED_ASSUMPTIONS:
+        return path in DECLARABLE
+    return role_of(path) is None and role_of(path.partition(".")[0]) is None
 
 
 def _assumed_word(name: str) -> str:

@@ -9,6 +9,8 @@
     put, error: "duplicate key"          a question, since that may mean a rejection
     put, error: "E0", as each put has    a question, since that may stand for no error
     put, ok: false                       a question, since it may have timed out
+    get, status: 200, applied: false     ok, if that flag is true on no get
+    cas, status: 200, applied: false     mismatch
     put, status: 200, error: "E17"       a question, since they contradict each other
 
 Go's ``omitempty`` leaves out false. So a flag that is missing is false, if other such operations have it.
@@ -24,7 +26,7 @@ from typing import Any
 from splitbrain.checkers.history.assumptions import assume_option, field_options
 from splitbrain.checkers.history.synonyms import CONTROLS, LOOKUPS
 from splitbrain.checkers.history.values import freeze, show
-from splitbrain.checkers.interpret.habits import Shape
+from splitbrain.checkers.interpret.habits import Shape, is_answer, is_padding
 from splitbrain.checkers.interpret.layout import Cells, Layout
 from splitbrain.checkers.interpret.meanings import REASONS, declared_meaning
 from splitbrain.checkers.interpret.names import FLAGS, role_of, spelling, word, words_of
@@ -61,14 +63,14 @@ def error_text(error: Any) -> str | None:
 
 
 class Outcomes:
-    """The outcomes of one file. `completions` has the name and the cells of each completion or whole record."""
+    """The outcomes of one file. `completions` are the shapes of its completions or whole records."""
 
     def __init__(
         self,
         layout: Layout,
         mapping: FieldMapping,
         questions: Questions,
-        completions: Iterable[tuple[str, Cells]],
+        completions: Iterable[Shape],
     ) -> None:
         self._layout, self._mapping, self._questions = layout, mapping, questions
         #: By path, the operations on which that field ever reports a success, and the fields that do so with true.
@@ -76,15 +78,22 @@ class Outcomes:
         self._flags: set[str] = set()
         #: The operations that ever end without an error.
         self._without_error: set[str] = set()
+        #: The reads that ever show their success, by an answer or by a field for outcomes.
+        self._answered: set[str] = set()
         fs = set()
-        for f, cells in completions:
+        for shape in completions:
+            f, cells = shape.f, shape.cells
             fs.add(f)
+            if is_observing(f) and (shape.type == "ok" or _has_answer(shape)):
+                self._answered.add(f)
             if not any(error_text(one.translate(cells.get(one.path))) for one in layout.sources("error")):
                 self._without_error.add(f)
             for source in layout.sources("outcome"):
                 cell = self._cell(source, cells)
                 if cell is True or (cell is not None and _meaning(source, cell) == "ok"):
                     self._succeeding[source.path].add(f)
+                    if cell and is_observing(f):
+                        self._answered.add(f)
                 if cell is True:
                     self._flags.add(source.path)
         #: The flags that only a cas or a lock ever sets, beside other operations. Their false is a refusal.
@@ -108,6 +117,8 @@ class Outcomes:
         `result_word` is its result, if that is a word for an outcome.
         """
         stated, success = self._all_stated(f, shape, result_word)
+        if f == "cas" and success is not None and stated.get(_UNSURE, ("", None))[1] is False:
+            stated["mismatch"] = stated.pop(_UNSURE)  # it was answered, and has not swapped
         outcome = min(stated, key=_PRECEDENCE.index, default=None)
         if outcome == "info":
             if success is None and shape.type == "ok":
@@ -162,23 +173,25 @@ class Outcomes:
         """Return the outcome that one field states, and its value."""
         cell, succeeding = self._cell(source, cells), self._succeeding[source.path]
         # A flag that only a cas or a lock ever sets is padding on the other operations.
-        is_padding = f not in CONDITIONAL and f not in succeeding and succeeding <= CONDITIONAL
+        is_filler = f not in CONDITIONAL and f not in succeeding and succeeding <= CONDITIONAL
         if cell is None and succeeding and succeeding.issubset(CONTROLS) and f not in CONTROLS:
             return None  # the field is about whole transactions, whatever its absence was declared to mean
         if cell is None and "null" not in source.words:
             if source.path in self._flags:
-                if f not in succeeding and (is_padding or is_observing(f)):
+                if f not in succeeding and (is_filler or is_observing(f)):
                     return None
                 cell = False
             elif f not in succeeding or role_of(source.path) == "result":
                 return None
-        if role_of(source.path) == "result" and is_observing(f) and word(cell) not in source.words:
+        if role_of(source.path) == "result" and is_observing(f) and not _is_outcome_of_read(source, cell):
             return None  # it is what the read returned
+        if cell is False and f in self._answered and succeeding and f not in succeeding:
+            return None  # the flag is about updates, since reads succeed without it
 
         meaning = _meaning(source, cell)
         if cell is False and meaning == _UNSURE and source.path in self._conditions:
             meaning = "mismatch"
-        if meaning == "mismatch" and cell in (None, False) and is_padding:
+        if meaning == "mismatch" and cell in (None, False) and is_filler:
             return None
         if cell is False and meaning == _UNSURE and source in self._mapping.sources:
             return "fail", cell
@@ -274,6 +287,18 @@ class Outcomes:
         self._questions.ask(
             path, f'the field "{path}" of the {f} on {where} is {state}: give {", or ".join(offers)}'
         )
+
+
+def _has_answer(read: Shape) -> bool:
+    """Whether a read has found a value."""
+    cells = (read.row.get("value"), read.row.get("result"))
+    return any(is_answer(cell) and cell != {} and outcome_of(cell) is None for cell in cells)
+
+
+def _is_outcome_of_read(source: Source, result: Any) -> bool:
+    """Whether an option makes the result of a read an outcome. A 0 that is a code on updates is data on a read."""
+    meaning = source.words.get(word(result))
+    return meaning == "absent" if is_padding(result) else meaning is not None
 
 
 def _meaning(source: Source, cell: Any) -> str | None:

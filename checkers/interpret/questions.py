@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 from splitbrain.checkers.history import AmbiguousHistoryError
-from splitbrain.checkers.history.assumptions import field_options
 
 _LISTED_MAX = 12
 
 
 class Questions:
-    """The open questions about one file.
-
-    Attributes:
-        unknown_fields: the paths of the fields that have no role.
-    """
+    """The open questions about one file."""
 
     def __init__(self, source: str) -> None:
         self.source = source
-        self.unknown_fields: list[str] = []
         self._by_topic: dict[str, str] = {}
 
     @property
@@ -34,19 +28,16 @@ class Questions:
         if self.is_new(topic):
             self._by_topic[topic] = text
 
+    def ask_first(self, topic: str, text: str) -> None:
+        """Add a question on whose answer the others depend."""
+        self._by_topic = {topic: text} | self._by_topic
+
     def raise_any(self) -> None:
         """Raise `AmbiguousHistoryError` if there are questions."""
         texts = list(self._by_topic.values())
         if not texts:
             return
         if len(texts) > 1:
-            numbered = " ".join(f"({number}) {text}." for number, text in enumerate(texts, 1))
-            paths = list(dict.fromkeys(self.unknown_fields))
-            if len(paths) > 1:
-                numbered += (
-                    f" If none of these fields matters, give {field_options(['ignore=' + ','.join(paths)])}"
-                )
-            texts = [f"the file leaves {len(texts)} things open. {numbered}"]
-        error = AmbiguousHistoryError(f"{self.source}: {texts[0]}")
-        error.unused_fields = self.unknown_fields
-        raise error
+            numbered = "".join(f"\n({number}) {text}" for number, text in enumerate(texts, 1))
+            texts = [f"the file leaves {len(texts)} things open; add an answer to each{numbered}"]
+        raise AmbiguousHistoryError(f"{self.source}: {texts[0]}")

@@ -1,14 +1,14 @@
 """Reads a history from the records of a file: once, and without a guess.
 
-    records -> layout -> entries -> events in order -> history
-                  |         |             |
-                  `---------+-------------+--> questions
+    records -> operations -> layout -> entries -> events in order -> history
+                                |         |             |
+                                `---------+-------------+--> questions
 
 Rules
     1. A field gets its role from an option, or else from its name (`checkers.interpret.layout`).
     2. Annotations are ignored, and so is an unknown field that is the same on every line and no parameter. Any other
-       is a question, except below our own header and in the formats of Jepsen, whose tools ignore them
-       (`checkers.interpret.unknown_fields`).
+       is a question, except in the formats of Jepsen, whose tools ignore them (`checkers.interpret.unknown_fields`).
+       The question proposes a field for each role that is missing (`checkers.interpret.proposal`).
     3. The word of an outcome must be known or declared (`checkers.interpret.outcomes`).
     4. Events are ordered by their indexes or lines (`checkers.interpret.order`), and whole operations by their times.
     5. All questions come in one message, before any check.
@@ -18,10 +18,11 @@ Two things stay assumed: a usual name has its usual meaning, and all times come 
 
 from __future__ import annotations
 
+import shlex
 from array import array
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import structs
 
@@ -40,6 +41,7 @@ from splitbrain.checkers.history.assumptions import (
 from splitbrain.checkers.history.origin import Locator, OpenCell, Origin
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret import etcd
+from splitbrain.checkers.interpret.bounds import ask_about_end
 from splitbrain.checkers.interpret.clients import number_clients, process_of
 from splitbrain.checkers.interpret.conventions import apply_conventions, fill_in_omissions
 from splitbrain.checkers.interpret.entries import Entries
@@ -48,6 +50,7 @@ from splitbrain.checkers.interpret.habits import Entry
 from splitbrain.checkers.interpret.layout import Cells, Layout, Row, cells_of
 from splitbrain.checkers.interpret.meanings import with_stated_meanings
 from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, role_of
+from splitbrain.checkers.interpret.nans import STORED_NANS, keep_doubtful, replaced, set_aside, with_nans
 from splitbrain.checkers.interpret.omissions import NO_PROCESS, is_client
 from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.order import (
@@ -60,6 +63,7 @@ from splitbrain.checkers.interpret.order import (
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Placement, Record, Records
 from splitbrain.checkers.interpret.shorthands import Shorthands
+from splitbrain.checkers.interpret.sifting import declared_markers, list_of_operations, markers
 from splitbrain.checkers.interpret.span_times import span_times, time_columns
 from splitbrain.checkers.interpret.spans import client_of, index_clients, span_events
 from splitbrain.checkers.interpret.statement_cells import ask_about_statement_fields, statement_cells
@@ -70,7 +74,7 @@ from splitbrain.checkers.interpret.unexplained import (
     ask_about_results,
     doubts_on_increments,
 )
-from splitbrain.checkers.interpret.unknown_fields import unread_fields
+from splitbrain.checkers.interpret.unknown_fields import UnknownFields, unknown_fields
 from splitbrain.checkers.interpret.words import event_type
 from splitbrain.checkers.verdict.words import counted
 
@@ -79,17 +83,17 @@ JEPSEN_FORMATS = ("edn", "jepsen-log")
 EVENT_ROLES = frozenset(
     {"process", "type", "f", "key", "value", "error", "node", "revision", "final", "index", "time"}
 )
+_INITIAL_NAMES = ("init", "init_value", "initial_value")
 _JEPSEN_FIELDS = frozenset({"index", "time", "type", "process", "f"})
 
 
-def records_inside(records: Sequence[Record]) -> Sequence[Record] | None:
-    """Return the operations of a file that is one map around them, as in ``{"history": [...]}``; otherwise None."""
-    if len(records) != 1 or any(field_of(name) == "type" for name in records[0]):
-        return None
-    lists = [value for value in records[0].values() if isinstance(value, list) and value]
-    if len(lists) != 1 or not all(isinstance(member, dict) for member in lists[0]):
-        return None
-    return lists[0]
+class _LaidOut(NamedTuple):
+    """The operations of a file with the roles of their fields. `cells` are those of each shape of `records`."""
+
+    records: Records
+    cells: list[Cells]
+    layout: Layout
+    unknown: UnknownFields
 
 
 class Reading:
@@ -110,12 +114,13 @@ class Reading:
         header = parsed.header
         self.mapping = options.with_header(header.fields, source)
         self.is_native, self.is_jepsen = header is not NO_HEADER, parsed.format in JEPSEN_FORMATS
-        self.questions = Questions(source)
-        for question in parsed.questions:
-            self.questions.ask(question, question)
-        self.shorthands = Shorthands(self.mapping, self.questions)
+        #: The questions that do not depend on the roles of fields.
+        self._file_questions = list(parsed.questions)
+        self._begin_questions()
         self.initial = header.initial
         self.notes: list[str] = []
+        if parsed.comment_count:
+            self.notes.append(f"the check skipped {counted(parsed.comment_count, 'line')} of comments")
         self.assumptions = [Assumption(f'the field "{name}" of the header') for name in header.others]
         self.unread_fields: set[str] = set()
         self.origin = Origin()
@@ -128,6 +133,13 @@ class Reading:
                 "a declared assumption overrides what the header declares about errors or results"
             )
 
+    def _begin_questions(self) -> None:
+        """Forget the questions that the fields have raised so far."""
+        self.questions = Questions(self.source)
+        for question in self._file_questions:
+            self.questions.ask(question, question)
+        self.shorthands = Shorthands(self.mapping, self.questions)
+
     def read_parsed(self) -> History:
         """Return the history of the records that a parser has returned.
 
@@ -135,10 +147,10 @@ class Reading:
             AmbiguousHistoryError: the file raises questions.
             HistoryError: it is malformed.
         """
-        inside = records_inside(self.parsed.records)
-        if inside is not None:
-            self._use_envelope(self.parsed.records[0])
-            self.parsed = self.parsed._replace(records=inside, where=self.parsed.where_inside)
+        name = list_of_operations(self.parsed.records, self.mapping, self.source)
+        if name is not None:
+            self._use_envelope(self.parsed.records[0], name)
+            self.parsed = self.parsed.inside(name)
         if not self.parsed.records:
             return self.history([], lambda _index, _type: None)
         return self.read(Records(self.parsed))
@@ -157,22 +169,29 @@ class Reading:
                 f"operations, or give {option}",
             )
 
-    def _use_envelope(self, envelope: Record) -> None:
+    def _use_envelope(self, envelope: Record, name_of_list: Any) -> None:
         """Use the initial value of a file that is one map around its operations, and report its other fields."""
         for raw_name, value in envelope.items():
             name = field_of(raw_name)
-            if name == "initial" and self.initial is None:
-                self.initial = value
-            elif name in self.mapping.ignored or (isinstance(value, list) and value):
+            # An "init" that is a flag, a text or a map may rather describe how the test was set up.
+            is_initial = name == "initial" or (name in _INITIAL_NAMES and type(value) is int)
+            if is_initial and self.initial is None and name not in self.mapping.ignored:
+                self.initial = replaced(value, None)
+            elif name in self.mapping.ignored or raw_name == name_of_list:
                 continue
+            elif isinstance(value, list) and value:
+                self.assumptions.append(
+                    Assumption(f"{counted(len(value), 'entry', 'entries')} of the list {name}")
+                )
             elif name.startswith("init"):
-                self.questions.ask(
-                    name,
-                    f"the top-level field {name} could change the verdict: give its value with --initial, and add "
-                    f"{field_options([f'ignore={name}'])}",
+                initial = show(freeze(value), 200)
+                self._file_questions.append(
+                    f"the top-level field {name} could change the verdict. If it is the initial value, add: "
+                    f"--initial {shlex.quote(initial)} {field_options([f'ignore={name}'])}"
                 )
             else:
                 self.assumptions.append(Assumption(f"the top-level field {name}"))
+        self._begin_questions()
 
     def read(self, records: Records) -> History:
         """Return the history of the records."""
@@ -185,16 +204,11 @@ class Reading:
                 etcd.Located(record, records.where(place)) for place, record in enumerate(records.shapes)
             )
             return etcd.read_report(located, (), self.source, self.mapping.ignored)
-        records, self.mapping = as_operations(records, self.mapping, self.source)
-        self.shorthands.mapping = self.mapping
-        whole_groups = self._whole_groups(records.shapes)
-        cells = [cells_of(shape, self.mapping, self.source, whole_groups) for shape in records.shapes]
-        layout = self._layout(cells)
-        self.is_jepsen |= self.parsed.format == "json" and cells[0].keys() >= _JEPSEN_FIELDS  # its export
-        self.is_jepsen &= not layout.is_whole
+        records, cells, layout, unknown = self._with_roles(records)
         self.is_as_recorded &= layout.roles() <= EVENT_ROLES and not self.mapping.sources
-        is_exempt = self.is_native or self.is_jepsen
-        self.unread_fields.update(unread_fields(records, cells, layout, self.questions, is_exempt=is_exempt))
+        self.unread_fields |= unknown.ignored
+        for path, shape in unknown.bounds.items():
+            ask_about_end(self.questions, path, records.where(shape))
         try:
             entries = Entries(
                 records, cells, layout, self.shorthands, is_jepsen=self.is_native or self.is_jepsen
@@ -208,6 +222,8 @@ class Reading:
             raise type(error)(f"{error}; {CONVERT_ADVICE}") from None
         if layout.has("f") and not layout.sources("f")[0].words:
             self.origin = replace(self.origin, name_field=layout.path("f"))
+        for role in filter(layout.has, ("value", "result")):
+            self.origin = replace(self.origin, result_field=layout.path(role))
         history = self.history(lines, locator, is_final=False)
         unexplained = {entry.f for entry in found if entry.is_unexplained}
         if unexplained and not self.questions.are_open:
@@ -222,6 +238,80 @@ class Reading:
             ask_about_conditions(rows, found, layout.path("if_match"), self.questions)
         self.questions.raise_any()
         return history
+
+    def _with_roles(self, records: Records) -> _LaidOut:
+        """Give the fields their roles. If some need a question, ask it, and go on as if its proposal were right.
+
+        So the questions that would follow the answer come in the same message (rule 5).
+        """
+        options = self.mapping
+        laid_out = self._lay_out(records)
+        layout, leftovers = laid_out.layout, laid_out.unknown.leftovers
+        lacks_names = not layout.has("f") and options.terms is None
+        lacks_roles = lacks_names or not (layout.is_whole or layout.has_invocations)
+        if self.is_jepsen or not (leftovers or (lacks_roles and not self.is_native)):
+            return laid_out
+        records.need_each_record()
+        from splitbrain.checkers.interpret.field_question import question_on_fields  # noqa: PLC0415 - only for a question
+        from splitbrain.checkers.interpret.proposal import RECORDS_MAX, Proposal  # noqa: PLC0415
+
+        proposal = Proposal(laid_out.cells, layout, leftovers, self.mapping)
+        if not proposal.is_complete:
+            return self._expect_no_leftovers(laid_out)
+        if not proposal.options and not leftovers:
+            return laid_out
+
+        self.mapping = options.extended(proposal.options)
+        self._begin_questions()
+        laid_out = self._lay_out(records)
+        cells = laid_out.cells[:RECORDS_MAX]
+        question = question_on_fields(cells, laid_out.layout, proposal, laid_out.unknown.leftovers)
+        self.questions.ask_first("fields", question)
+        return laid_out
+
+    def _expect_no_leftovers(self, laid_out: _LaidOut) -> _LaidOut:
+        """Refuse a file that lacks a role for which no field fits. Ignoring its other fields would not help."""
+        if not laid_out.unknown.leftovers:
+            return laid_out  # its first record gets the error
+        layout = laid_out.layout
+        if layout.has("f") or (layout.has("type") and not layout.has_invocations):
+            lack, options = "the start and the end of an operation", "--field call=FIELD --field return=FIELD"
+        else:
+            lack, options = "the name of an operation", "--field f=FIELD"
+        raise HistoryError(
+            f"{self.source}: no field is known to hold {lack}, and none looks so: give {options}; {CONVERT_ADVICE}"
+        )
+
+    def _lay_out(self, records: Records) -> _LaidOut:
+        """Leave out the rows that are no operations, join calls with their returns, and apply the options."""
+        records = self._without_markers(records)
+        records, self.mapping = as_operations(records, self.mapping, self.source)
+        self.shorthands.mapping = self.mapping
+        whole_groups = self._whole_groups(records.shapes)
+        cells = [cells_of(shape, self.mapping, self.source, whole_groups) for shape in records.shapes]
+        layout = self._layout(cells)
+        if self.parsed.may_have_nans:
+            keep_doubtful(cells, layout, self.mapping.ignored)
+            layout = self._layout(cells)  # without the fields that had only NaN
+        self.is_jepsen |= self.parsed.format == "json" and cells[0].keys() >= _JEPSEN_FIELDS  # its export
+        self.is_jepsen &= not layout.is_whole
+        return _LaidOut(
+            records, cells, layout, unknown_fields(records, cells, layout, is_exempt=self.is_jepsen)
+        )
+
+    def _without_markers(self, records: Records) -> Records:
+        """Skip the rows for faults and phases, and count them. A user's model may have operations of any name."""
+        places = declared_markers(records.shapes, self.mapping, self.source)
+        if not self.is_native and self.mapping.terms is None:
+            places |= markers(records.shapes, self.mapping, self.source)
+        if not places or len(places) == len(records.shapes):
+            return records
+        records.need_each_record()
+        rows = f"{counted(len(places), 'row')} of faults or phases (from {records.where(min(places))} on)"
+        skipped = Assumption(rows, remedy=assume_option("lines"))
+        if "lines" not in self.mapping.ignored:
+            self.assumptions.append(skipped)
+        return Records(records.parsed.without(places))
 
     def _whole_groups(self, shapes: Sequence[Record]) -> tuple[str, ...]:
         """Return the fields whose maps are values, and no requests or responses with further fields."""
@@ -450,6 +540,10 @@ class Reading:
             apply_conventions(history, self.shorthands)
         if self.mapping.terms is None and not self.is_as_recorded:
             ask_about_missing_values(history, self.questions)
+        if parsed.may_have_nans:
+            set_aside(history)
+            if STORED_NANS in self.mapping.ignored:
+                history.lines = with_nans(history)
         history.lines = with_stated_meanings(history.lines, self.mapping)
         if is_final:
             self.questions.raise_any()

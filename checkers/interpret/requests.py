@@ -112,7 +112,9 @@ def _argument(context: Context, shape: Shape) -> Any:
     is_omitted = not context.is_table and row.keys().isdisjoint(("value", "argument", "new"))
     if argument is None and is_omitted and (f in STORING or f == "cas") and not context.is_jepsen:
         context.ask_about_zero(shape, "has no value")
-    if f == "cas" and "old" not in row and "new" in row and context.habits.stores_padding:
+    lacks_old = f == "cas" and "old" not in row and not isinstance(argument, list | tuple)
+    has_zeros = context.habits.stores_padding or context.habits.finds_zero
+    if lacks_old and has_zeros and ("new" in row or context.layout.has("old")):
         context.ask_about_zero(shape, "has no expected value")
     return argument
 

@@ -25,12 +25,20 @@ from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, LOOKUPS, REMOVALS
 from splitbrain.checkers.history.values import FALSE, freeze, same, show
 from splitbrain.checkers.interpret.context import Context
-from splitbrain.checkers.interpret.habits import Entry, Shape, is_padding, response_of
+from splitbrain.checkers.interpret.habits import (
+    Entry,
+    Shape,
+    is_answer,
+    is_key_alone,
+    is_padding,
+    response_of,
+)
 from splitbrain.checkers.interpret.names import ANNOTATION, RESPONSES, field_of, role_of, word
 from splitbrain.checkers.interpret.outcomes import Outcomes, error_text
 from splitbrain.checkers.interpret.records import Record
 from splitbrain.checkers.interpret.requests import VERSIONED_PUT
 from splitbrain.checkers.interpret.words import (
+    ACQUIRING,
     CONDITIONAL,
     OPERATIONS,
     is_observing,
@@ -100,7 +108,8 @@ class Responses:
         if is_observing(shape.f) and self._is_declared_outcome(shape, result):
             return result
         is_sentinel = shape.f in LOOKUPS and result in self._context.mapping.sentinels
-        if is_sentinel or result in self._habits.written or "result" in self._declared:
+        is_written = result in self._habits.written and shape.f not in self._habits.answering_beside
+        if is_sentinel or is_written or "result" in self._declared:
             return None
         if not self._is_built_in:
             return result if self._context.shorthands.allow(f"the result {result} as an outcome") else None
@@ -121,8 +130,10 @@ class Responses:
 
     def _ask_about_word(self, shape: Shape, result: str, error: str | None) -> None:
         """Ask whether a read has returned this word as data, unless its record or an option settles that."""
-        meaning, value = outcome_of(result), shape.row.get("value")
-        has_value = not (value is None or is_padding(value) or _is_key_alone(value) or shape.f in SCAN_NAMES)
+        if shape.f in self._habits.answering_beside:
+            return
+        meaning = outcome_of(result)
+        has_value = is_answer(shape.row.get("value")) and shape.f not in SCAN_NAMES
         if meaning == "absent" or (meaning == "ok" and has_value) or self._is_declared_outcome(shape, result):
             return
         if self._outcomes.of(shape.f, shape, error, None) in (None, "ok"):
@@ -159,6 +170,8 @@ class Responses:
             )
             if returns_previous and self._layout.has("result") and (shape.f in WRITES or shape.f in REMOVALS):
                 return None  # its key had no value
+        if entry.f in ACQUIRING and shape.f in self._habits.acknowledging and "outcome" not in self._declared:
+            return response_of(shape)  # a null beside OK may be a refusal, which the judge tries
         if self._layout.is_whole:
             return entry.argument
         is_echo = entry.f != shape.f and same(value, shape.row.get("invoked"))
@@ -170,8 +183,13 @@ class Responses:
         if entry.f in SCAN_NAMES and has_field and (self._layout.is_whole or result is not None):
             return result  # the value may hold its bounds
         if result is None:
-            return None if has_field and is_padding(value) and shape.f in self._habits.with_results else value
-        if _is_key_alone(value):
+            # If the field for results says how the read ended, a 0 beside it is what the read found.
+            is_for_data = (
+                has_field and shape.row["result"] in (None, {}) and shape.f in self._habits.with_results
+            )
+            is_for_data &= shape.f not in self._habits.answering_beside
+            return None if is_for_data and is_padding(value) else value
+        if is_key_alone(value):
             return [value[0], result]
         if value is not None and not is_padding(value) and not same(value, result):
             self._context.ask_about(
@@ -266,11 +284,6 @@ class Responses:
             entry.type, entry.error = "fail", error
         else:
             entry.type, entry.error = "info", error or (None if outcome == "info" else outcome)
-
-
-def _is_key_alone(value: Any) -> bool:
-    """Whether a value is Jepsen's ``[key, null]``."""
-    return isinstance(value, list) and len(value) == 2 and value[1] is None
 
 
 def ask_about_maps(context: Context, shapes: Sequence[Shape], records: Sequence[Record]) -> None:

@@ -8,8 +8,9 @@ from typing import Any
 from splitbrain.checkers.history import is_transaction
 from splitbrain.checkers.history.origin import StatementCells
 from splitbrain.checkers.history.scans import RANGE_NAMES
+from splitbrain.checkers.interpret.field_question import question_on_field
 from splitbrain.checkers.interpret.habits import Entry
-from splitbrain.checkers.interpret.layout import Layout, Row, ask_about_field
+from splitbrain.checkers.interpret.layout import Layout, Row
 from splitbrain.checkers.interpret.names import role_of
 from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.questions import Questions
@@ -47,7 +48,8 @@ def statement_cells(
     for shape, (row, entry, index) in enumerate(zip(rows, entries, indexes, strict=True)):
         count = row.get("rows")
         if not counts_are_results and not _fits_count(entry, count):
-            ask_about_field(questions, layout.path("rows"), [count], records.where(shape))
+            path = layout.path("rows")
+            questions.ask(path, question_on_field(path, count, records.where(shape)))
         connection = row.get("connection", row.get("process"))
         one = StatementCells(None if connection is None else client_of(connection), row.get("txn"), count)
         by_event[index, entry.type == "invoke"] = one
@@ -64,7 +66,8 @@ def ask_about_statement_fields(
         for shape, (row, entry) in enumerate(zip(rows, entries, strict=True)):
             is_whole_transaction = is_transaction(entry.argument) or is_transaction(entry.result)
             if row.get(role) is not None and not is_whole_transaction:
-                ask_about_field(questions, layout.path(role), [row[role]], records.where(shape))
+                path = layout.path(role)
+                questions.ask(path, question_on_field(path, row[role], records.where(shape)))
                 break
 
 

@@ -15,13 +15,22 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats import jsonl, nesting
 from splitbrain.checkers.history import READS, WRITES, AmbiguousHistoryError, HistoryError, Op, OpType
-from splitbrain.checkers.history.assumptions import Assumption, field_options, on_annotation
+from splitbrain.checkers.history.assumptions import Assumption, assume_option, field_options, on_annotation
 from splitbrain.checkers.history.values import number as parse_number
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.clients import may_be_client, process_of
 from splitbrain.checkers.interpret.keyed_values import has_only_a_key
 from splitbrain.checkers.interpret.layout import FIELDS_MAX, Cells, Layout, cells_of
-from splitbrain.checkers.interpret.names import REQUESTS, RESPONSES, field_of, is_parameter, role_of, word
+from splitbrain.checkers.interpret.names import (
+    DATA_ROLES,
+    REQUESTS,
+    RESPONSES,
+    field_of,
+    is_parameter,
+    role_of,
+    word,
+)
+from splitbrain.checkers.interpret.nans import ABSENT_NANS, replaced
 from splitbrain.checkers.interpret.options import FieldMapping
 from splitbrain.checkers.interpret.plain_events import REQUIRED, layout_of, needs_rules, plain_event
 from splitbrain.checkers.interpret.times import NoTimeError, moments
@@ -170,6 +179,8 @@ class LineReader:
     def _decode(self, number: int, line: bytes) -> tuple[Op, bool, bool, Any]:
         """Return the event, whether it has an index and a ``time_ns``, and its time in any other field."""
         record = jsonl.object_on(line, number, self.source)
+        if b"NaN" in line:
+            record = self._without_nans(record, number)
         cells = cells_of(record, self.mapping, self.source)
         is_answer = cells.get("type") == "ok" and word(cells.get("f")) in READS and cells.get("value") is None
         is_data = not is_outcome_word(cells.get("result")) and cells.get("result") != {}
@@ -193,12 +204,20 @@ class LineReader:
             return replace(op, time_ns=time), has_index, True, None
         return op, has_index, False, time
 
+    def _without_nans(self, record: dict[str, Any], number: int) -> dict[str, Any]:
+        """Make each NaN null. Reject one in place of a value, whose meaning depends on the other lines."""
+        plain: dict[str, Any] = replaced(record, None)
+        changed = (field_of(name) for name in record if record[name] != plain[name])
+        if ABSENT_NANS not in self.mapping.ignored and not DATA_ROLES.isdisjoint(
+            map(self.mapping.role_of, changed)
+        ):
+            raise self._ambiguity(number, "has a NaN, which may be a value", assume_option(ABSENT_NANS))
+        return plain
+
     def _check_other_fields(self, layout: Layout, cells: Cells, number: int) -> None:
         """Reject an unknown field as `checkers.interpret.unknown_fields` would, and remember those that are ignored."""
         if len(self._annotations) < FIELDS_MAX:
             self._annotations |= dict.fromkeys((*layout.annotations, *layout.unknown))
-        if self.has_header:
-            return
         unknown = {path: cells[path] for path in layout.unknown}
         if self._constants is None:
             self._constants = unknown

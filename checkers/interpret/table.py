@@ -1,11 +1,13 @@
-"""Reads histories from tables: CSV with a header, as spreadsheets, databases and pandas write it.
+"""Reads histories from tables: CSV, as spreadsheets, databases and pandas write it.
 
 A *record* is a row as a dict from column names to values. The *mapping* holds the user's ``--field`` options.
 
 Rules of this module
-    1. The separator is the one that splits the header into known field names. Lines above the header, empty rows and
-       the repeated headers of concatenated tables are skipped.
-    2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
+    1. The separator is the one that splits the header into known field names. Lines above the header, comments, empty
+       rows and the repeated headers of concatenated tables are skipped. Without such a header, a table needs a column
+       of operations. If its first row is data, its columns are ``col1``, ``col2`` and so on.
+    2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word. For ``NaN``, see
+       `checkers.interpret.nans`.
     3. A last row without a newline is truncated if it has an open quote, or lacks cells as no other row does.
     4. If two keys, or two values, have different texts and are the same number, the reader asks. ``1.0`` equals ``1``.
     5. A table is *padded* if it has spaces around the name of a column, an operation, a type, a process or a time. Then
@@ -20,17 +22,21 @@ import io
 import itertools
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.compiled.rows import BLANKED, COMPARED, COPIED
 from splitbrain.checkers.formats import nesting
-from splitbrain.checkers.formats.parsed import Parsed
+from splitbrain.checkers.formats.parsed import NAN, Parsed
 from splitbrain.checkers.formats.table import (
+    NAN_WORDS,
     NULL_WORDS,
     ROUNDED,
     SEPARATORS,
     ends_in_cut_row,
+    is_comment,
     is_too_deep,
+    lacks_header,
+    names_by_position,
     number_in,
     remove_digit_grouping,
     rows_of,
@@ -38,12 +44,12 @@ from splitbrain.checkers.formats.table import (
     value_of,
 )
 from splitbrain.checkers.formats.unpack import text_of
-from splitbrain.checkers.history import TYPES, HistoryError
+from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.history.assumptions import CONVERT_ADVICE, assume_option
-from splitbrain.checkers.interpret.layout import TIME_ROLES
+from splitbrain.checkers.interpret.layout import TIME_ROLES, expect_few_fields
 from splitbrain.checkers.interpret.names import ANNOTATION, DATA_ROLES, SCAN_ROLES, field_of, role_of, word
 from splitbrain.checkers.interpret.options import NO_MAPPING, FieldMapping
-from splitbrain.checkers.interpret.words import CALLS, LOCKING, OBSERVING
+from splitbrain.checkers.interpret.words import CALLS, LOCKING, OBSERVING, operation_named
 from splitbrain.checkers.verdict.words import counted
 
 #: The words of the assumptions that answer rule 4.
@@ -83,6 +89,41 @@ def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] 
     return None
 
 
+class Start(NamedTuple):
+    """The first row of a table: its line, counted from 0, its separator, and whether it names the columns."""
+
+    line: int
+    separator: str
+    has_header: bool = True
+
+
+def start_of(text: str, mapping: FieldMapping) -> Start | None:
+    """Return where a table of operations begins, even if its header has unknown names, or it has none."""
+    if known := header_of(text, mapping):
+        return Start(*known)
+    head = text.split("\n", _HEADER_LINES)[:_HEADER_LINES]
+    lines = {
+        place: line for place, line in enumerate(head) if line.strip() and not line.startswith(("#", "//"))
+    }
+    for separator in (*SEPARATORS, " "):
+        rows = [_cells_in(line, separator) for line in lines.values()]
+        if len(rows) < 2 or len(rows[0]) < _KNOWN_FIELDS_MIN:
+            continue
+        # Only a regular shape tells a table from prose, or from a log with free text.
+        is_regular = len(set(map(len, rows))) == 1 or (separator != " " and len(rows[1]) == len(rows[0]))
+        if separator == " " and any("=" in line for line in lines.values()):
+            continue
+        if is_regular and (mapping.sources or _has_operations(rows[1:])):
+            return Start(min(lines), separator, not lacks_header(rows))
+    return None
+
+
+def _has_operations(rows: Sequence[Sequence[str]]) -> bool:
+    """Whether most cells of some column name operations."""
+    columns = itertools.zip_longest(*rows, fillvalue="")
+    return any(2 * sum(bool(operation_named(cell)) for cell in cells) > len(rows) for cells in columns)
+
+
 def missing_roles(text: str, mapping: FieldMapping) -> str:
     """Say which columns the header in the first line lacks; "" if that line is no header."""
     first, _, rest = text.lstrip().partition("\n")
@@ -91,7 +132,7 @@ def missing_roles(text: str, mapping: FieldMapping) -> str:
     is_header = len(names) >= _KNOWN_FIELDS_MIN and all(
         name.replace(".", "_").isidentifier() for name in names
     )
-    if not is_header or is_row(first) or len(names_in(rest.partition("\n")[0], separator)) != len(names):
+    if not is_header or len(names_in(rest.partition("\n")[0], separator)) != len(names):
         return ""
 
     roles = {_role(name, mapping) for name in names}
@@ -109,20 +150,38 @@ def missing_roles(text: str, mapping: FieldMapping) -> str:
     )
 
 
-def is_row(line: str) -> bool:
-    """Whether the line may be a row of a table of operations: one of its cells is a type."""
-    rows = (line.split(separator) for separator in SEPARATORS)
-    return any(
-        len(row) >= _KNOWN_FIELDS_MIN and any(cell.strip(' ":') in TYPES for cell in row) for row in rows
-    )
+def titles_in(head: Sequence[str], separator: str) -> int:
+    """Count the lines of comments and titles among those up to the first row."""
+    return sum(bool(line.replace(separator, "").strip()) for line in head[:-1])
+
+
+def expect_usable_head(head: Sequence[str], separator: str, mapping: FieldMapping, source: str) -> None:
+    """Check the lines up to the first row, before the others are read.
+
+    Raises:
+        HistoryError: there are too many columns, or a row of data would be skipped as a title.
+    """
+    names = names_in(head[-1], separator)
+    expect_few_fields(dict.fromkeys(name for name in names if name not in mapping.ignored), source)
+    for number, line in enumerate(head[:-1], 1):
+        cells = names_in(line, separator)
+        if len(cells) == len(names) and not line.startswith("#") and any(map(operation_named, cells)):
+            if lacks_header([cells]):
+                raise HistoryError(
+                    f"{source}: row {number} is an operation above the header: move the header up"
+                )
 
 
 def names_in(line: str, separator: str) -> list[str]:
     """Return the names of the columns, if the line is a header."""
+    return list(map(field_of, _cells_in(line, separator)))
+
+
+def _cells_in(line: str, separator: str) -> list[str]:
     if separator not in line:
         return []
     try:
-        return [field_of(name) for name in next(csv.reader([line], delimiter=separator), [])]
+        return next(csv.reader([line], delimiter=separator), [])
     except csv.Error:  # as in a binary file
         return []
 
@@ -134,19 +193,20 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         HistoryError: it has no header, or is malformed.
     """
     text = text_of(data, source)
-    header_position = header_of(text, mapping)
-    if header_position is None:
-        if problem := missing_roles(text, mapping):
-            raise HistoryError(f"{source}: {problem}; {CONVERT_ADVICE}")
-        raise HistoryError(
-            f"{source}: the table has no header row with process, type, f and value; add a first row "
-            "with these column names"
-        )
-    header_line, separator = header_position
-    rows = list(rows_of(io.StringIO(text, newline=""), separator, header_line, source))
+    start = start_of(text, mapping)
+    if start is None:
+        problem = missing_roles(text, mapping) or "no row names the columns, and no column names operations"
+        raise HistoryError(f"{source}: {problem}; {CONVERT_ADVICE}")
+    separator = start.separator
+    head = text.split("\n", start.line + 1)[: start.line + 1]
+    expect_usable_head(head, separator, mapping, source)
+    rows = list(rows_of(io.StringIO(text, newline=""), separator, start.line, source))
     if not rows:
         raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
-    header = rows[0][1]
+    width = len(rows[0][1])
+    comment_count = titles_in(head, separator) + sum(is_comment(row, width) for _, row in rows[1:])
+    rows[1:] = [(line, row) for line, row in rows[1:] if not is_comment(row, width)]
+    header = rows[0][1] if start.has_header else names_by_position(max(len(row) for _, row in rows))
     names, rows = list(map(field_of, header)), [(line, row) for line, row in rows if row != header]
     truncation = ""
     if len(rows) > 1 and ends_in_cut_row(text, [header, *(row for _, row in rows)]):
@@ -156,6 +216,10 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
             "could be checked"
         )
     for line, row in rows:
+        if separator == " " and len(row) != width:  # nothing quotes a space in a text
+            raise HistoryError(
+                f"{source}: row {line} has {len(row)} words, and the first has {width}; {CONVERT_ADVICE}"
+            )
         if any(map(is_too_deep, row)):
             raise nesting.too_deep(source, line)
     names = _without_duplicates(names, rows, source)
@@ -179,6 +243,8 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         truncation=truncation,
         open_cell=None if truncation else open_cell(text, names, cells),
         questions=questions + space_questions,
+        comment_count=comment_count,
+        may_have_nans=any(cell.strip() in NAN_WORDS for row in cells for cell in row),
     )
 
 
@@ -323,6 +389,8 @@ def _records(
         text = cell.strip()
         if text in texts and role in DATA_ROLES:
             return text
+        if text in NAN_WORDS:
+            return NAN
         return None if text in nulls else value_of(text)
 
     return [

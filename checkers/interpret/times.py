@@ -46,15 +46,17 @@ _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micr
 #: The names of times and durations, by precedence, and what may follow them before a unit: ``start_ms``,
 #: ``completedAt``, ``End time (s)``. The last names of returns may also stand for results.
 _NAMES = {
-    "call": ("call|called|start|started|begin|began|invoke|invoked", "at|time|timestamp"),
+    "call": ("call|called|start|started|begin|began|invoke|invoked|invocation", "at|time|timestamp|ts"),
     "return": (
-        "end|ended|finish|finished|complete|completed|respond|responded|return|returned|ret",
-        "at|time|timestamp",
+        "end|ended|finish|finished|complete|completed|completion|respond|responded|return|returned|ret",
+        "at|time|timestamp|ts",
     ),
     "duration": ("duration|dur|latency|elapsed|took", "time"),
     "time": ("time|timestamp|time_stamp|@timestamp|ts|datetime|date_time|logged|wall_time|wall_clock", "at"),
 }
-_STEMS = tuple(stem for stems, _ in _NAMES.values() for stem in stems.split("|"))
+#: What may precede those names, as in ``t_invoke`` and ``op_start``.
+_PREFIX = "(?:(?:t|ts|time|op)_)?"
+_STEMS = ("t_", "op_", *(stem for stems, _ in _NAMES.values() for stem in stems.split("|")))
 
 _NUMBER = lazy_pattern(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA = lazy_pattern(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
@@ -111,8 +113,10 @@ class _Name(NamedTuple):
 
 @lru_cache(1 << 10)
 def _parse_name(name: str) -> _Name:
+    if name.startswith("t_") and name[2:] in UNITS_NS:
+        name = f"ts{name[1:]}"
     for role, (stems, endings) in _NAMES.items():
-        match = re.fullmatch(rf"({stems})(?:_?(?:{endings}))?{_UNIT_OF_NAME}", name)
+        match = re.fullmatch(rf"{_PREFIX}({stems})(?:_?(?:{endings}))?{_UNIT_OF_NAME}", name)
         if match is not None:
             rank = 0 if name == "time_ns" else 1 + 2 * stems.split("|").index(match[1]) + (name != match[1])
             return _Name(role, rank, UNITS_NS.get(match[2] or match[3], 0))

@@ -107,15 +107,17 @@ def _written(history: History) -> set[tuple[Hashable, Hashable]]:
 
 
 def ask_about_missing_values(history: History, questions: Questions) -> None:
-    """Ask if no write has a value."""
+    """Ask if no write has a value. If the user has declared that they write null, withhold a pass."""
     samples = [op for op in history.samples if type(op.process) is int]
     writes = [op for op in samples if op.type == "invoke" and op.f in VALUE_STORING]
-    if writes and all(op.value is None for op in writes) and ZEROS not in history.ignored:
-        questions.ask(
-            ZEROS,
-            f"no {writes[0].f} is invoked with a value: record it in the field value of the invocation, name its field "
-            f"with --field value=FIELD, or give {assume_option(ZEROS)} if they all write null",
-        )
+    if not writes or any(op.value is not None for op in writes):
+        return
+    remedy = "record it in the field value of the invocation, or name its field with --field value=FIELD"
+    if ZEROS in history.ignored:
+        subject = f"the value of each {writes[0].f}"
+        history.assumptions += (Doubt(subject, VALID, (), remedy, "was taken for null", topic=ZEROS),)
+    else:
+        questions.ask(ZEROS, f"no {writes[0].f} is invoked with a value: {remedy}")
 
 
 def ask_about_conditions(

@@ -1,4 +1,4 @@
-"""Decides which fields without a role are ignored, and asks about the others.
+"""Decides which fields without a role are ignored, and which need a question.
 
 Ignored are annotations, an ID that no two operations share, and a field that is the same on every line, unless its name
 is that of a parameter.
@@ -6,11 +6,11 @@ is that of a parameter.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.history.scans import RANGE_NAMES
-from splitbrain.checkers.interpret.bounds import ask_about_end
-from splitbrain.checkers.interpret.layout import Cells, Layout, ask_about_field
+from splitbrain.checkers.interpret.layout import Cells, Layout
 from splitbrain.checkers.interpret.names import (
     REQUESTS,
     RESPONSES,
@@ -19,15 +19,29 @@ from splitbrain.checkers.interpret.names import (
     spelling,
     word,
 )
-from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Records
 from splitbrain.checkers.interpret.words import event_type, is_nemesis
 
 
-def unread_fields(
-    records: Records, cells: Sequence[Cells], layout: Layout, questions: Questions, *, is_exempt: bool
-) -> Iterator[str]:
-    """Yield the names of the ignored fields, and ask about the other unknown ones. `is_exempt` ignores them all."""
+class UnknownFields(NamedTuple):
+    """The fields of a file that have no role.
+
+    Attributes:
+        ignored: the names of those that need no question.
+        leftovers: the distinct values of the others, by path.
+        bounds: the shape of the first scan, for each of those that may bound one.
+    """
+
+    ignored: set[str]
+    leftovers: dict[str, list[Any]]
+    bounds: dict[str, int]
+
+
+def unknown_fields(
+    records: Records, cells: Sequence[Cells], layout: Layout, *, is_exempt: bool
+) -> UnknownFields:
+    """Sort the fields without a role. `is_exempt` ignores them all."""
+    found = UnknownFields(set(), {}, {})
     process = layout.path("process") if layout.has("process") else ""
     of_clients = [not is_nemesis(one.get(process)) for one in cells]
     for path in (*layout.annotations, *layout.unknown):
@@ -40,19 +54,19 @@ def unread_fields(
         outer = path.partition(".")[0]
         name = path if outer in (*REQUESTS, *RESPONSES) else outer
         if is_exempt or path in layout.annotations:
-            yield name
+            found.ignored.add(name)
             continue
 
         values = [value for value in records.numbered(by_shape)[1] if value is not None]
         is_constant = len(values) == 1 and by_shape.count(None) == of_clients.count(False)
         is_on_a_range = word(layout.row(cells[shape], "").get("f")) in RANGE_NAMES
         if (is_constant and not is_parameter(path)) or _is_serial(path, records, cells, layout):
-            yield name
+            found.ignored.add(name)
         elif is_on_a_range and outer not in RESPONSES and isinstance(values[0], str | int):
-            questions.unknown_fields.append(path)
-            ask_about_end(questions, path, records.where(shape))
+            found.bounds[path] = shape
         else:
-            ask_about_field(questions, path, values, records.where(shape))
+            found.leftovers[path] = values
+    return found
 
 
 def _is_serial(path: str, records: Records, cells: Sequence[Cells], layout: Layout) -> bool:

@@ -23,9 +23,10 @@ STORING = WRITES | {"set", "update", "upsert"}
 VALUE_STORING = WRITES | {"append", "add", "enqueue", "offer", "push"}
 #: Operations of these names usually return the counter, unlike ``add``.
 INCREMENTS = frozenset({"increment", "incr", "inc", "incrby", "decrement", "decr", "dec", "decrby"})
-LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
+ACQUIRING = frozenset({"acquire", "lock"})
+LOCKING = ACQUIRING | {"release", "unlock"}
 #: Operations that a correct system may refuse.
-CONDITIONAL = frozenset({"cas", "acquire", "lock"})
+CONDITIONAL = ACQUIRING | {"cas"}
 #: Writes that a constraint of the store may reject.
 CONSTRAINED = STORING | {"insert"}
 #: The names of the operations that built-in models know, and their synonyms.
@@ -49,6 +50,23 @@ OUTCOMES = {name: outcome for outcome, names in _OUTCOME_WORDS.items() for name 
 #: The words for the two events of an operation. Porcupine's kind of an event is a boolean.
 CALLS = frozenset({"call", "callevent", "invoke", "start", "begin", "request", "false", "0"})
 RETURNS = frozenset({"return", "returnevent", "ret", "end", "response", "true", "1"})
+
+_FAULT_WORDS = frozenset(
+    {
+        "nemesis",
+        "fault",
+        "chaos",
+        "phase",
+        "marker",
+        "kill",
+        "crash",
+        "restart",
+        "pause",
+        "resume",
+        "partition",
+    }
+    | {"isolate", "heal"}
+)
 
 # The patterns for errors are compiled on first use, since most files have no errors.
 
@@ -77,12 +95,16 @@ _COMPONENT = (
     r"(?:leader|primary|master|quorum|majority|replica|shard|region|cluster|partition|peer|member|host|server|route|"
     r"upstream|backend|service|endpoint|session|checksum|protocol|(?<![a-z])(?:term|epoch)(?![a-z]))"
 )
+#: A program has used a variable of its own that was null, as in Lua's "attempt to index a nil value".
+_USE_OF_NULL = (
+    r"attempt(?:ed)?_to_.{0,200}(?:nil|null)|(?:nil|null)_?(?:reference|map|object)|not_null_constraint"
+)
 #: Errors of the network, the cluster or the client, which say nothing about the data.
 _TRANSIENT = (
     r"time_?d?_?out|deadline|connect|conn(?:_|re)|socket|pipe|eof|network|unreach|unavail|transport|dial|reset|closed|"
     r"(?<!s)elect|(?<![a-z])(?:io|dns|tls)(?![a-z])|interrupt|crash|kill|shut|stopped|down|busy|overload|throttl|"
     r"limit|quota|too_many|maybe|indeterm|refused|denied|auth|locked|pointer|not_ready|bad_request|"
-    r"(?:no|empty)_(?:response|reply|answer)"
+    rf"(?:no|empty)_(?:response|reply|answer)|{_USE_OF_NULL}"
 )
 #: Errors that say nothing about the data, provided that they have no hint (`_HINTS`).
 _UNRELATED = (
@@ -110,6 +132,45 @@ _UPDATE_RESULT_NAME = (
     r"(?:^|\.)(?:(?:prev|previous|prior)(?:_?(?:val|value|kv))?|old_?val(?:ue)?|\w*affected\w*|row_?count|"
     r"(?:(?:is|was|n|num)_)?(?:deleted|removed|added|created|changed|existed)(?:_?count)?)$"
 )
+
+
+_NOUN = "(?:_?(?:object|blob|item|key|value|row|record|entry|document|op))?"
+#: For each usual name of an operation, a pattern for the names that plainly mean it. Any other name may stand for a
+#: condition or a result that a renaming would drop.
+_PLAIN_NAMES = {
+    "get": f"r|(?:get|read|fetch|load|lookup){_NOUN}",
+    "put": f"w|(?:put|set|write|store|upsert){_NOUN}",
+    "delete": f"(?:delete|del|remove){_NOUN}",
+    "cas": f"(?:cas|(?:compare|check)_?(?:and_?)?(?:swap|set)){_NOUN}",
+    "acquire": "try_?(?:lock|acquire)|acquire_?lock",
+    "release": "release_?lock",
+}
+
+
+def plain_meaning(f: str) -> str | None:
+    """Return the usual name that the name of an operation plainly means; None if there is none.
+
+    >>> [plain_meaning(f) for f in ("Fetch-Blob", "tryLock", "Client.Read", "swap_blob")]
+    ['get', 'acquire', 'get', None]
+    """
+    name = field_of(f).rpartition(".")[2]
+    return next((usual for usual, pattern in _PLAIN_NAMES.items() if re.fullmatch(pattern, name)), None)
+
+
+@lru_cache(1 << 10)
+def operation_named(text: str) -> str | None:
+    """Return the operation that a text names or plainly means; None if built-in models know none."""
+    name = field_of(text)
+    return name if name in OPERATIONS or is_creating(name) else plain_meaning(name)
+
+
+def names_fault(text: str) -> bool:
+    """Whether a word is about the course of a test: a fault, or a phase.
+
+    >>> names_fault("kill-leader"), names_fault("nemesis"), names_fault("clear")
+    (True, True, False)
+    """
+    return not _FAULT_WORDS.isdisjoint(re.split("[_.:]", field_of(text)))
 
 
 def is_update_result_name(path: str) -> bool:

@@ -11,6 +11,7 @@ Rules of this module
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -262,6 +263,11 @@ def _usual_names(names: set[str]) -> set[str]:
     return names
 
 
+def _fits_a_model(fs: set[str]) -> bool:
+    names = _usual_names({SPELLINGS.get(f, f) for f in fs})
+    return any(known >= names for known, _ in _MODEL_BY_FS)
+
+
 class _Shape:
     """The names and values of a history's operations, from which a target is inferred."""
 
@@ -296,19 +302,31 @@ class _Shape:
             "set": self._choose_collection,
             "counter": self._choose_collection,
             "fifo-queue": self._choose_queue,
+            "stack": self._choose_stack,
         }.get(model, self._choice_of)
         choice = refine(model)
         if names == {"put", "get"} and all(op.key is None for op in self._sample()):
             meaning = "if get takes the oldest element, as from Python's Queue"
-            queues = [
-                _rival("fifo-queue", meaning, against, is_decisive=True) for against in ("valid", "invalid")
-            ]
+            verdicts = ("invalid",) if self._keeps_and_overwrites() else ("valid", "invalid")
+            queues = [_rival("fifo-queue", meaning, against, is_decisive=True) for against in verdicts]
             return replace(choice, rivals=(*queues, *choice.rivals))
         return (
             replace(choice, rivals=(*self._rivals_for_empty_objects(), *choice.rivals))
             if names <= READS
             else choice
         )
+
+    def _keeps_and_overwrites(self) -> bool:
+        """Whether several values are read twice, and several never, although later ones are.
+
+        A broken queue may repeat elements, or lose them. An object that keeps doing both is a register.
+        """
+        written = [hashable(op.value) for op in _invocations(self.history) if op.f == "put"]
+        reads = Counter(hashable(op.value) for op in self.history.lines if (op.type, op.f) == ("ok", "get"))
+        repeated = [value for value, count in Counter(written).items() if reads[value] > count]
+        while written and written[-1] not in reads:  # a queue may still hold these
+            written.pop()
+        return len(repeated) > 1 and len(set(written) - reads.keys()) > 1
 
     def _rivals_for_empty_objects(self) -> Iterator[Assumption]:
         """Yield a rival for a history of only reads, whose 0 or empty list may come from a new counter or set."""
@@ -340,8 +358,7 @@ class _Shape:
 
         # For the operations of these two, the values would have chosen them.
         checkers = " or ".join(name for name in checkers_that_know(self.fs) if name not in ("log", "g2"))
-        kv_names = next(fs for fs, model in _MODEL_BY_FS if model == "kv")
-        remedy = f"give --checker {checkers}" if checkers else advice_on_names(self.history, kv_names)
+        remedy = f"give --checker {checkers}" if checkers else advice_on_names(self.history, _fits_a_model)
         raise HistoryError(
             f"{_source_prefix(self.history)}no model fits the operations in this history "
             f"({', '.join(self.fs)}); {remedy}"
@@ -466,6 +483,10 @@ class _Shape:
         return self._choice_of(
             model, "", _rival("unordered-queue", "if the order of elements does not matter")
         )
+
+    def _choose_stack(self, model: str) -> Choice:
+        queue = _rival("fifo-queue", "if pop takes the oldest element", is_decisive=True)
+        return self._choice_of(model, "", queue)
 
     def _choose_collection(self, model: str) -> Choice:
         """Choose between sets and counters, which both have ``add`` and ``read``."""

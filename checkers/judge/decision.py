@@ -32,6 +32,7 @@ from splitbrain.checkers.history.assumptions import (
 from splitbrain.checkers.history.synonyms import empty_as_absent
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.in_memory import interpreted, with_declarations
+from splitbrain.checkers.interpret.nans import doubts_on_nans
 from splitbrain.checkers.interpret.options import mapping_of
 from splitbrain.checkers.interpret.statements import GROUPED_NOTE, with_transactions
 from splitbrain.checkers.judge.advice import advice_on, notes_on_missed_commits, notes_on_shared_revision
@@ -280,6 +281,7 @@ def _doubts(history: History, judged: Judgement, request: Request) -> Iterator[D
     """Yield the doubts about the verdict of one model or checker."""
     yield from judged.doubts
     yield from (guess for guess in history.assumptions if isinstance(guess, Doubt))
+    yield from doubts_on_nans(history)
     if judged.verdicts[0].valid == "valid":
         yield from judged.unchecked.values()
         errors = ErrorCounts.of(history)
@@ -292,7 +294,7 @@ def _doubts(history: History, judged: Judgement, request: Request) -> Iterator[D
     # The events of splitbrain and of Jepsen have null for an absent value, and a user's model has its own ideas.
     defines_null = history.bare_mismatch or history.model or history.checkers or not history.is_parsed
     if (history.origin.has_whole_operations or not defines_null) and terms_of(judged.model) is None:
-        yield from doubts_on_sentinels(history)
+        yield from doubts_on_sentinels(history, judged.verdicts[0].model)
 
 
 def _with_doubts_tested(

@@ -63,7 +63,12 @@ class Inquiry:
             meaning = self._first_that_holds(replace(doubt, alternatives=meanings))
             if meaning is not None:
                 held = replace(held, fields=meaning.fields)
-                self.test(self._outcome(meaning).doubts, meaning)
+                further = self._outcome(meaning).doubts
+                if self.validity == "invalid" and meaning.target is not None:
+                    # A doubt that the chosen model has too is tried with that, so that no other model is offered.
+                    topics = {one.topic for one in relevant}
+                    further = [one for one in further if one.topic not in topics]
+                self.test(further, meaning)
 
     def _first_that_holds(self, doubt: Doubt) -> Alternative | None:
         """Record whether the doubt is settled (rule 2), and return the meaning that settles it."""

@@ -20,7 +20,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import READS, History, Op
+from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.assumptions import (
     INVALID,
     VALID,
@@ -30,6 +30,7 @@ from splitbrain.checkers.history.assumptions import (
     assume_option,
     field_options,
 )
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.summaries import distinct_values, event_counts
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, LOOKUPS, REMOVALS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
@@ -231,20 +232,24 @@ def is_null_word(result: object) -> bool:
     return isinstance(result, str) and (result.lower() in _NULL_WORDS or outcome_of(result) == "absent")
 
 
-def doubts_on_sentinels(history: History) -> Iterator[Doubt]:
+def doubts_on_sentinels(history: History, model: str) -> Iterator[Doubt]:
     """Yield a doubt for a result that is never written, and that the history may have in place of null."""
     fs = history.client_fs()
     lookups = [op for op in history.samples if op.type == "ok" and op.f in LOOKUPS]
-    has_null = any(op.value is None or (op.f in READS and op.value == "") for op in lookups)
-    # Without removals, a number is rather the initial value.
-    usual: set[Hashable] = set() if fs.isdisjoint(TAKES | REMOVALS) else {0, -1, "", FALSE}
-    if (
-        SENTINELS in history.ignored
-        or has_null
-        or not (usual or any(type(op.value) is str for op in lookups))
-    ):
+    if SENTINELS in history.ignored or not lookups or any(op.value is None for op in lookups):
         return
-    written = distinct_values(history, "invoke", fs - LOOKUPS - REMOVALS)
+    usual: set[Hashable] = {""} if fs & {"add", "subtract"} else {"", -1}  # a sum may be -1
+    if fs & (TAKES | REMOVALS):  # without removals, a 0 is rather the initial value
+        usual |= {0, -1, FALSE}
+    written = distinct_values(history, "invoke", fs - LOOKUPS - REMOVALS) | {hashable(history.initial)}
+    if "cas" in fs:
+        written |= {
+            pair[-1]
+            for pair in distinct_values(history, "invoke", ["cas"])
+            if isinstance(pair, tuple) and pair
+        }
+    # A model that lets a read of null match any value would excuse a lost write too.
+    strict_model = LENIENT_MODELS.get(model)
     for f in sorted(fs & LOOKUPS):
         unwritten = distinct_values(history, "ok", [f]) - written
         if suspects := [result for result in unwritten if result in usual or is_null_word(result)]:
@@ -253,7 +258,7 @@ def doubts_on_sentinels(history: History) -> Iterator[Doubt]:
             yield Doubt(
                 f"the result {show(result, 60)} of {f}",
                 INVALID,
-                (Alternative((f"absent={spelling}",), meaning=IF_ABSENT),),
+                (Alternative((f"absent={spelling}",), target=strict_model, meaning=IF_ABSENT),),
                 assume_option(SENTINELS),
                 "was taken for a value",
                 topic=SENTINELS,

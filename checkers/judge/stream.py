@@ -252,7 +252,7 @@ class _Stream:
             self._doubt(
                 "valid", "results", f"line {number} has a {op.f} with the result {show(freeze(op.value), 30)}"
             )
-        elif op.f in READS and not self.has_header and is_null_word(op.value):
+        elif op.f in READS and not self.has_header and (is_null_word(op.value) or op.value in ("", -1)):
             self._doubt(
                 "invalid", SENTINELS, f"line {number} has a {op.f} with the result {show(op.value, 30)}"
             )

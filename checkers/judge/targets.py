@@ -21,11 +21,15 @@ from splitbrain.checkers.history import (
     refusal,
     step_name,
 )
-from splitbrain.checkers.history.calls import FORM_CAVEAT, calls_of
+from splitbrain.checkers.history.assumptions import field_options
+from splitbrain.checkers.history.calls import FORM_CAVEAT, calls_of, hashable
 from splitbrain.checkers.history.initial_rows import InitialRows, with_rows_written
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, as_scans
 from splitbrain.checkers.history.synonyms import REFUSABLE, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.habits import is_padding
+from splitbrain.checkers.interpret.meanings import ZEROS
+from splitbrain.checkers.interpret.names import field_of, role_of
 from splitbrain.checkers.judge.errors import with_declared_mismatches
 from splitbrain.checkers.judge.initial_objects import by_initial_value
 from splitbrain.checkers.judge.judgement import Judgement
@@ -35,7 +39,7 @@ from splitbrain.checkers.judge.leniency import (
     excused_atomicity,
     excused_nulls,
 )
-from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
+from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results, written_values
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.judge.usage import (
     assumptions_on_nulls,
@@ -131,6 +135,9 @@ def _by_target_alone(history: History, target: str | Model | CheckerCall, reques
     if request.recorded is not None and is_user_code(target):
         history = request.recorded
     history = with_declared_mismatches(history)
+    if ZEROS in history.ignored and is_padding(history.initial):  # as the reads of it are
+        history = history.with_lines(history.lines)
+        history.initial = None
     if isinstance(target, CheckerCall):
         return _by_checker(history, target, request)
     if isinstance(target, Register) and target.start is None and isinstance(history.initial, Mapping):
@@ -356,14 +363,24 @@ def _expect_comparable_reads(samples: Sequence[Op], history: History) -> None:
         and written
         and not any(isinstance(value, list | tuple | dict) for value in (*written, history.initial))
     ):
-        # An option can select a member of a map, but not one of a list.
-        by_option = ""
-        if isinstance(reads[0].value, dict):
-            by_option = "name the part that holds the value, as in --field result=result.value, "
+        remedy = "unwrap it with --convert FILE.py:FUNCTION"
+        if path := _path_of_value(reads, history):
+            remedy = f"name the part that holds the value with {field_options([f'result={path}'])}"
         raise refusal(
             history,
             f"the {reads[0].f} at index {reads[0].index} returned {show(freeze(reads[0].value), 40)}, but written "
             f"values have another form, such as {show(freeze(written[0]), 40)}; record both in the same form, "
-            f"{by_option}unwrap it with --convert FILE.py:FUNCTION, or "
-            f"write your own model. {FORM_CAVEAT}",
+            f"{remedy} or write your own model. {FORM_CAVEAT}",
         )
+
+
+def _path_of_value(reads: Sequence[Op], history: History) -> str:
+    """Return the path of the member of the reads' maps that holds the value; "" if ``--field`` can select none."""
+    members = [item for op in reads if isinstance(op.value, dict) for item in op.value.items()]
+    names = [field_of(name) for name, _ in members if role_of(field_of(name)) == "value"]
+    if not names:
+        written = written_values(history)
+        names = [field_of(name) for name, member in members if hashable(member) in written]
+    if len(set(names)) != 1 or not history.origin.result_field:
+        return ""
+    return f"{history.origin.result_field}.{names[0]}"

@@ -5,40 +5,31 @@ log that another program wrote:
 
     operations                advice
     fetch_blob, store_blob    rename them to get and put with --field
+    get, put, partition       skip the rows of the fault with --field
     fetch_blob, swap_blob     write a converter, or complete the skeleton of a model
-
-A renaming is proposed only for names that plainly mean get, put or delete.
-Any other name may stand for a condition or a result that a renaming would drop.
 """
 
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Collection
+from collections.abc import Callable
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.assumptions import explained_field_options
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.names import word
+from splitbrain.checkers.interpret.options import SKIPPED
+from splitbrain.checkers.interpret.words import names_fault, operation_named
 
-_NOUN = "(?:_?(?:object|blob|item|key|value|row|record|entry|document))?"
-#: For each usual name, a pattern for the names that plainly mean it: a verb, perhaps with a noun.
-_PLAIN_NAMES = {
-    "get": f"(?:get|read|fetch|load|lookup){_NOUN}",
-    "put": f"(?:put|set|write|store|upsert){_NOUN}",
-    "delete": f"(?:delete|del|remove){_NOUN}",
-}
 #: The limits of a skeleton: its branches, and the length of each key and argument that it quotes.
 _BRANCHES_MAX, _EXAMPLE_CHARS = 12, 30
 
 
-def advice_on_names(history: History, kv_names: Collection[str]) -> str:
-    """Return the text of the advice. `kv_names` are the operations that the model ``kv`` knows."""
-    field_option = _renaming(history, kv_names)
+def advice_on_names(history: History, fits_a_model: Callable[[set[str]], bool]) -> str:
+    """Return the text of the advice. `fits_a_model` tells whether a model knows all operations of these names."""
+    field_option = _renaming(history, fits_a_model)
     if field_option is not None:  # the text shows the option, and says what it does
-        option = explained_field_options([field_option])
-        return f"give them the usual names with {option}, or with --convert FILE.py:FUNCTION"
+        return f"if that is what they mean, give {explained_field_options([field_option])}"
     return (
         "if get, put, delete, cas and scan can express their conditions and results, translate them with --convert "
         "FILE.py:FUNCTION (docs/convert.md). Otherwise complete this model (docs/own-model.md), save it without any "
@@ -46,25 +37,23 @@ def advice_on_names(history: History, kv_names: Collection[str]) -> str:
     )
 
 
-def _renaming(history: History, kv_names: Collection[str]) -> str | None:
-    """Return the value of ``--field`` under which the model ``kv`` takes the history; None if there is none.
+def _renaming(history: History, fits_a_model: Callable[[set[str]], bool]) -> str | None:
+    """Return the value of ``--field`` under which a model takes the history; None if there is none.
 
     It renames operations, as ``f=op:fetch_blob=get`` does: in the field "op", it reads fetch_blob as get.
     """
-    usual_names = {}
+    names, meanings = set(), {}
     for f in sorted(history.client_fs()):  # the name of each operation that clients invoked
-        if f in kv_names:
+        usual = operation_named(f)
+        if usual is None and names_fault(f):
+            meanings[f] = SKIPPED
             continue
-        for usual, pattern in _PLAIN_NAMES.items():
-            if re.fullmatch(pattern, word(f)):  # `word` spells "Fetch-Blob" as "fetch_blob"
-                usual_names[f] = usual
-    if (
-        not usual_names
-        or not history.origin.name_field
-        or not history.client_fs() <= {*kv_names, *usual_names}
-    ):
+        names.add(usual or f)
+        if usual not in (None, f):
+            meanings[f] = usual
+    if not meanings or not names or not history.origin.name_field or not fits_a_model(names):
         return None
-    pairs = (f"{word(name)}={usual}" for name, usual in usual_names.items())
+    pairs = (f"{word(name)}={meaning}" for name, meaning in meanings.items())
     return f"f={history.origin.name_field}:{','.join(pairs)}"
 
 

@@ -19,6 +19,7 @@ from splitbrain.checkers.history.assumptions import (
     assume_field,
     assume_option,
 )
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.summaries import answers_of, distinct_values, event_counts, own_results
 from splitbrain.checkers.history.synonyms import synonym_in
@@ -63,7 +64,7 @@ def ignored_parts(history: History, name: str, uses: Mapping[str, Use]) -> Itera
         stricter = [Alternative(target=model) for model in _MODELS_WITH_OWNERS if name == "mutex"]
         yield _excuse("arguments", example, _count_like(history, example), stricter)
     for f in _fs_with_ignored_results(history, uses):
-        if example := first_result(history, f):
+        if example := first_result(history, f) or _reported_change(history, name, f):
             # The other operations do not depend on a scan, which none of those models takes.
             rewrite = None if history.client_fs().isdisjoint(SCAN_NAMES) else _without_scans
             meaning = "on a copy of the history without its scans" if rewrite else ""
@@ -73,6 +74,18 @@ def ignored_parts(history: History, name: str, uses: Mapping[str, Use]) -> Itera
                 if _supports(model, history)
             ]
             yield _excuse("results", example, _count_like(history, example), stricter)
+
+
+def _reported_change(history: History, name: str, f: str) -> Op | None:
+    """Return an update of a set that returns true, unless that must be right even if it means "changed"."""
+    if REPORTING_SET not in models_checking(name, f):
+        return None
+    if not any(op.value is True and (op.type, op.f) == ("ok", f) for op in history.samples):
+        return None
+    changes = [answer for answer in answers_of(history, f) if answer.completion.value is True]
+    additions = [hashable([op.key, op.value]) for op in history.lines if (op.type, op.f) == ("invoke", "add")]
+    are_new = f == "add" and not history.initial and len(set(additions)) == len(additions)
+    return changes[0].completion if changes and not are_new else None
 
 
 def _excuse(

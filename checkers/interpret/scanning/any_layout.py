@@ -11,9 +11,18 @@ import msgspec
 
 from splitbrain.checkers.compiled.events import is_json
 from splitbrain.checkers.formats import jsonl, nesting
-from splitbrain.checkers.formats.table import JsonRows, ends_in_cut_row, number_in, rows_of, value_of
+from splitbrain.checkers.formats.parsed import NAN
+from splitbrain.checkers.formats.table import (
+    NAN_WORDS,
+    JsonRows,
+    ends_in_cut_row,
+    number_in,
+    rows_of,
+    value_of,
+)
 from splitbrain.checkers.history import AmbiguousHistoryError, History
 from splitbrain.checkers.interpret import table
+from splitbrain.checkers.interpret.nans import STORED_NANS, replaced
 from splitbrain.checkers.interpret.reader import Reading
 from splitbrain.checkers.interpret.records import UnusualError
 from splitbrain.checkers.interpret.scanning import buffers
@@ -66,8 +75,8 @@ class LayoutReader(Reader):
         record, count = jsonl.object_on(text, 0, ""), len(self.records)
         for name, value in record.items():
             if value not in (None, {}) and self.records.is_skimmed(name):
-                record[name] = "?"
-        if not is_json(record, nesting.DEPTH_MAX):
+                record[name] = None if value is NAN else "?"
+        if replaced(record, None) != record or not is_json(record, nesting.DEPTH_MAX):
             raise UnusualError
         self.scan(msgspec.json.encode(record) + separator[0] + b"\0", 0)
         if len(self.records) == count:
@@ -114,6 +123,8 @@ class TableReader(LayoutReader):
         )
         if has_unusual_header or len(set(names)) < len(names):
             raise UnusualError
+        table.expect_usable_head(head, separator, mapping, self.file.source)
+        body = file.tell()
         open_cell = _open_cell(file, names, separator)
         scanner = self.records.scanner
         for name in names:
@@ -123,18 +134,26 @@ class TableReader(LayoutReader):
         rows = JsonRows(file, table.kinds_of(names, mapping), separator)
         self.read_buffers(rows.read)
         self._expect_distinct(rows.odd_numbers)
+        if rows.null_words & NAN_WORDS:
+            file.seek(body)
+            if rows.null_words - NAN_WORDS or _has_empty_cell(
+                file, separator, len(names)
+            ):  # NaN may be a value
+                raise UnusualError
         # A word such as NULL was read as null. If a write has it, it may be a real value.
         # With a user-defined model, the events do not show that, because other fields take the place of a null value.
         try:
-            history = self._history(self.file.reading(open_cell=open_cell))
+            history = self._history(
+                self.file.reading(open_cell=open_cell, comment_count=table.titles_in(head, separator))
+            )
         except AmbiguousHistoryError:
-            if rows.has_null_words:
+            if rows.null_words:
                 raise UnusualError from None
             raise
         is_null_written = any(
             op.type == "invoke" and op.value is None and table.may_write(op.f) for op in history.samples
         )
-        if rows.has_null_words and (is_null_written or mapping.terms):
+        if rows.null_words and (is_null_written or mapping.terms or STORED_NANS in mapping.ignored):
             raise UnusualError
         return history
 
@@ -150,6 +169,15 @@ class TableReader(LayoutReader):
         codes = self.records.scanner.layouts.values.column() if expected else ()
         if Counter(filter(expected.__contains__, codes)) - Counter(expected):
             raise UnusualError
+
+
+def _has_empty_cell(file: IO[bytes], separator: str, width: int) -> bool:
+    """Whether a row of the rest of a table may have an empty, null or missing cell."""
+    for line in file:
+        cells = [cell.strip(' "\r\n') for cell in line.decode().split(separator)]
+        if len(cells) != width or "" in cells or "null" in cells:
+            return True
+    return False
 
 
 def _open_cell(file: IO[bytes], names: list[str], separator: str) -> tuple[str, str] | None:

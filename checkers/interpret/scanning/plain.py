@@ -105,7 +105,7 @@ class PlainReader(Reader):
                 for place, op in self.encoded.items()
             }
             events = Events(old.reordered(order, index, time, ordering.process), dict(sorted(moved.items())))
-        self.reading.origin = Origin(name_field="f")
+        self.reading.origin = Origin(name_field="f", result_field="value")
         self.reading.keep_open_cell(self._layout(("value",)), index[-1])
         return self.reading.history(events, locator)
 
@@ -131,9 +131,7 @@ class PlainReader(Reader):
         self._paths.append(path)
         layout = self._layout((path,))
         return (
-            self._is_ignored(path)
-            or path in layout.annotations
-            or (self.is_jepsen and path in layout.unknown)
+            self._is_ignored(path) or path in layout.annotations or (self.is_edn and path in layout.unknown)
         )
 
     def read_record(self, data: bytes, at: int) -> int:
@@ -170,7 +168,7 @@ class PlainReader(Reader):
         op, time = plain_event(layout, cells, place), cells.get("time" if self.is_edn else "time_ns")
         if op is None or layout.has("time") != (type(time) is int):
             raise UnusualError
-        if layout.unknown and not self.is_jepsen:
+        if layout.unknown and not self.is_edn:
             raise UnusualError
         if not is_nemesis(op.process):
             for path in (*layout.annotations, *layout.unknown):

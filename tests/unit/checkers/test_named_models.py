@@ -85,7 +85,8 @@ def test_a_correct_history_is_never_invalid_whatever_its_updates_return(model, r
         ]
         in_memory = list(parse_history(recorded(operations).read()).lines)
         outcome = outcome_of(recorded(operations, model))
-        assert outcome in (["valid"] if results == "true" else ["valid", "rejected"]), (seed, length)
+        is_plain = results == "true" and model != "set"  # from a set, true may mean "changed"
+        assert outcome in (["valid"] if is_plain else ["valid", "rejected"]), (seed, length)
         assert outcome_of(events(*operations), model) == outcome, (seed, length)
         assert outcome_of(in_memory, model) == outcome, (seed, length)
         assert check(recorded(operations, model, fields=["ignore=results"]), strict=True).valid == "valid"

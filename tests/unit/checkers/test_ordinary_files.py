@@ -52,7 +52,7 @@ def test_the_inserts_of_jepsens_test_may_hold_their_keys():
 def test_a_document_that_a_read_returns_is_no_null(layout, field):
     document = {"n": 1, "by": "x"}
     log = [{"f": "write", "key": "a", "value": document}, {"f": "read", "key": "a", field: document}]
-    with pytest.raises(HistoryError, match=f"--field result={field} "):
+    with pytest.raises(HistoryError, match=rf"--field result={field}\b"):
         verdict_of(log, layout, "kv")
     assert verdict_of(log, layout, "kv", fields=[f"result={field}"], strict=True)
 
@@ -66,7 +66,7 @@ def test_balances_in_an_object_do_not_add_up_to_0(options):
 
 def test_polls_in_an_object_are_not_passed_over():
     log = [{"f": "send", "key": "k", "value": 5, "output": [1, 5]}, {"f": "poll", "output": {"k": [[1, 6]]}}]
-    with pytest.raises(HistoryError, match="--field result=output "):
+    with pytest.raises(HistoryError, match=r"--field result=output\b"):
         verdict_of(log, "records")
 
 

@@ -176,7 +176,7 @@ def test_a_duration_beside_a_unix_time_needs_a_unit(start, scale):
 
 
 def test_a_write_of_nan_is_no_write_of_null():
-    with pytest.raises(AmbiguousHistoryError, match="no put is invoked with a value"):
+    with pytest.raises(AmbiguousHistoryError, match="invalid with --assume nan-is-a-value"):
         validity([op("put", float("nan")), op("get", result=None)])
 
 
@@ -193,7 +193,7 @@ def test_a_number_that_events_of_two_operations_share_may_be_a_key(name, types, 
     def verdict(*fields):
         return check(io.StringIO(as_json_lines(events)), fields=fields, order=order).valid
 
-    with pytest.raises(AmbiguousHistoryError, match=f"--field key={name} .*--field ignore={name}"):
+    with pytest.raises(AmbiguousHistoryError, match=f"(?s)(?=.*--field key={name} ).*--field ignore={name}"):
         verdict()
     assert (verdict(f"key={name}"), verdict(f"ignore={name}")) == ("invalid", "valid")
 

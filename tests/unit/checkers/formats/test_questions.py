@@ -192,7 +192,7 @@ def test_usual_names_need_no_answer(write, before, right, wrong):
 @pytest.mark.usefixtures("_both_readers")
 def test_all_questions_come_in_one_message():
     log = in_turn(op("put", 1, pod="a", lane=1), op("put", pod="b", lane=2), op("get", error="E17"))
-    with pytest.raises(AmbiguousHistoryError, match="leaves 4 things open") as question:
+    with pytest.raises(AmbiguousHistoryError, match="leaves 3 things open") as question:
         check(log)
     assert "--field ignore=pod,lane" in str(question.value)
     assert validity(log, fields=["ignore=pod,lane", "assume=zero-is-absent", "absent=E17"]) == "valid"
@@ -486,7 +486,7 @@ def test_the_option_for_a_column_of_words_declares_no_outcome_that_the_user_has_
     table = (
         "client,cmd,key,value,code,start,end\na,put,k,1,OK,1,2\na,get,k,1,OK,3,4\na,get,k,,NOT_FOUND,5,6\n"
     )
-    with pytest.raises(AmbiguousHistoryError, match="--field outcome=code if it says"):
+    with pytest.raises(AmbiguousHistoryError, match=r"(?m)add: --field outcome=code$"):
         check(io.StringIO(table))
     assert check(io.StringIO(table), fields=["outcome=code"]).valid == "invalid"
 

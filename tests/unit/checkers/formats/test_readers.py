@@ -570,7 +570,7 @@ def test_a_long_value_takes_no_more_than_its_room():
 
 def test_a_table_without_its_header():
     rows = csv_of(objects()).partition("\n")[2]
-    with pytest.raises(HistoryError, match="the table has no header row"):
+    with pytest.raises(HistoryError, match="add: --field type=col2 --field f=col3 "):
         parse_history(rows.encode())
 
 
@@ -587,7 +587,7 @@ def test_values_under_another_name(text):
     """Nulls that are written and read would agree with any model."""
     with pytest.raises(HistoryError, match=r"has no value|no write is invoked with a value"):
         parse_history(text.encode())
-    with pytest.raises(HistoryError, match=r"has no value|no write is invoked with a value"):
+    with pytest.raises(HistoryError, match=r"--field value=content|no write is invoked with a value"):
         parse_history(text.replace("result", "content").encode())
     reads = [row for row in objects() if row["f"] == "read"]
     assert len(parse_history(as_lines(reads[:1]).encode()).operations) == 1
