@@ -226,7 +226,7 @@ def _with_unchecked(judged: Judgement, history: History, request: Request) -> Ju
     first, *others = judged.verdicts
     errors = ErrorCounts.of(history)
     unchecked = list(judged.unchecked)
-    for part in errors.parts(first.model):
+    for part in errors.parts(first.model, is_run=request.is_run):
         # A strict check asks what the error of a read means, even if the pass holds under both meanings.
         if request.is_strict or part.part != "reasons" or not judged.has_settled("absent"):
             unchecked.append(part)

@@ -38,7 +38,7 @@ from splitbrain.checkers.interpret.statement_tags import usual_name
 from splitbrain.checkers.interpret.words import hints_at, outcome_of, rules_out
 from splitbrain.checkers.judge.program_errors import is_decoding_error, is_program_error, wording_of
 from splitbrain.checkers.models.registers import LENIENT_MODELS
-from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR, Unchecked
+from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR, Unchecked, UncheckedErrorsOfRun
 from splitbrain.checkers.verdict.words import counted
 
 #: The words of these assumptions in `NAMED_ASSUMPTIONS`.
@@ -145,15 +145,17 @@ class ErrorCounts:
             remedy = self._part("errors", op, "").remedy()
             yield Doubt(subject, VALID, remedy=remedy, chosen=SAYS_NOTHING, topic="errors")
 
-    def parts(self, model: str) -> Iterator[Unchecked]:
+    def parts(self, model: str, *, is_run: bool = False) -> Iterator[Unchecked]:
         """Yield the counts of unchecked errors, with the options that check them in place of this model."""
         for (part, _f), op in sorted(self._examples.items()):
-            yield self._part(part, op, model)
+            yield self._part(part, op, model, UncheckedErrorsOfRun if is_run else Unchecked)
 
-    def _part(self, part: Literal["reasons", "errors"], op: Op, model: str) -> Unchecked:
+    def _part(
+        self, part: Literal["reasons", "errors"], op: Op, model: str, kind: type[Unchecked] = Unchecked
+    ) -> Unchecked:
         fields = self._fields(_MEANINGS[op.f]) if part == "reasons" else _declarations(op)
         other_model = f" --model {LENIENT_MODELS[model]}" if model in LENIENT_MODELS else ""
-        return Unchecked(
+        return kind(
             part=part,
             f=op.f,
             count=self._counts[part, op.f],

@@ -61,3 +61,11 @@ class Unchecked:
             return "correct the call to the recorder"
         declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
         return f"fix the client, {declare}or declare it irrelevant with {assume_option('reasons')}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UncheckedErrorsOfRun(Unchecked):
+    """Errors in a run. Their meaning is for the adapter to state, and not for an option."""
+
+    def remedy(self) -> str:
+        return "fix the adapter: it must return None for an absent key, and raise only if it has no answer"
