@@ -28,6 +28,12 @@ from splitbrain.checkers.interpret.proposal import WORDS_MAX, Proposal
 _ROWS_MAX, _OFFERS_MAX, _SAMPLE_CHARS = 24, 6, 30
 #: The words for the roles whose names say too little.
 _TITLES = {"f": "operation", "call": "start", "return": "end", "old": "expected value", "new": "new value"}
+#: Words that often name the kind of a response, but too often something else to be read without a question.
+_LIKELY_OUTCOMES = {
+    **dict.fromkeys(("value", "found", "hit", "stored", "written"), "ok"),
+    **dict.fromkeys(("nil", "miss"), "absent"),
+    "err": "info",
+}
 _HAS_NO_BEARING = "no bearing on what operations did or saw"
 
 
@@ -119,8 +125,16 @@ def _offers(path: str, values: Sequence[Any]) -> Iterator[str]:
 
 
 def _offers_of_outcomes(path: str, words: set[str]) -> Iterator[str]:
-    if "0" not in words:  # the reader knows what a flag means on each operation, and asks about unknown words
-        yield f"{field_options([f'outcome={path}'])} if it says how operations ended"
+    if words <= {"true", "false"}:  # the reader knows what such a flag means on each operation
+        yield f"{field_options([f'outcome={path}'])} if true is a success"
+        yield f"{field_options([f'outcome={path}:true=info,false=ok,null=ok'])} if true leaves the outcome unknown"
+        return
+    if "0" not in words:  # the reader asks about any other word that it does not know
+        meanings = ",".join(
+            f"{text}={_LIKELY_OUTCOMES[text]}" for text in sorted(words & _LIKELY_OUTCOMES.keys())
+        )
+        option = f"outcome={path}:{meanings}" if meanings else f"outcome={path}"
+        yield f"{field_options([option])} if it says how operations ended"
         return
     yield f"{field_options([f'outcome={path}:0=ok,*=fail'])} if any other code is a refusal"
     if words == {"0", "1"}:

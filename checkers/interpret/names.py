@@ -56,7 +56,7 @@ _NAMES = {
     "key": "key k",
     "value": "value val v",
     "argument": "arg argument input request args",
-    "result": "result output out response reply answer observed got returnvalue retval",
+    "result": "result output out response reply answer observed got returnvalue",
     "old": "old from expected expect",
     "new": "new to",
     "if_value": "ifvalue ifeq ifequal ifequals",
@@ -65,7 +65,7 @@ _NAMES = {
     "version": "expectedversion ifversion",
     "ttl": "ttl",
     "outcome": "status outcome statuscode httpstatus ok success succeeded applied committed acked acknowledged "
-    "swapped timeout timedout unknown indeterminate",
+    "swapped timeout timedout unknown indeterminate uncertain ambiguous",
     "error": "error err errormessage errormsg errmsg",
     "found": "found exists",
     "revision": "revision",
@@ -113,7 +113,9 @@ _IS_DESCENDING = {"asc": "null", "ascending": "null", "desc": "true", "descendin
 _WORDS: Mapping[str, Mapping[str, str]] = {
     "swapped": {"false": "mismatch"},
     **dict.fromkeys(("order", "sortorder", "direction"), _IS_DESCENDING),
-    **dict.fromkeys(("timeout", "timedout", "unknown", "indeterminate"), _UNKNOWN_IF_TRUE),
+    **dict.fromkeys(
+        ("timeout", "timedout", "unknown", "indeterminate", "uncertain", "ambiguous"), _UNKNOWN_IF_TRUE
+    ),
 }
 
 

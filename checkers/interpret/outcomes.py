@@ -45,6 +45,8 @@ from splitbrain.checkers.interpret.words import (
 _UNSURE = "unsure"
 #: Recorders write these whatever the cause, also after a timeout.
 _VAGUE_WORDS = frozenset({"false", "null", "failed", "failure", "error", "exception"})
+#: This flag says whether an operation has changed something. Others, such as ``ok``, say whether it was answered.
+_APPLIED = "applied"
 #: If two fields disagree, the outcome that comes first here holds.
 _PRECEDENCE = ("info", "absent", "mismatch", "fail", _UNSURE, "ok")
 _NO_ERROR: tuple[Any, ...] = (None, "", 0, {}, [])
@@ -117,7 +119,7 @@ class Outcomes:
         `result_word` is its result, if that is a word for an outcome.
         """
         stated, success = self._all_stated(f, shape, result_word)
-        if f == "cas" and success is not None and stated.get(_UNSURE, ("", None))[1] is False:
+        if f == "cas" and success is not None and _UNSURE in stated and _is_unapplied(*stated[_UNSURE]):
             stated["mismatch"] = stated.pop(_UNSURE)  # it was answered, and has not swapped
         outcome = min(stated, key=_PRECEDENCE.index, default=None)
         if outcome == "info":
@@ -156,7 +158,7 @@ class Outcomes:
         """
         stated, success = {}, None
         for source in self._layout.sources("outcome"):
-            found = self._stated(source, f, shape.cells, shape)
+            found = self._stated(source, f, shape)
             if found is None:
                 continue
             outcome, cell = found
@@ -169,9 +171,9 @@ class Outcomes:
             stated.setdefault(outcome, (path, result_word))
         return stated, success
 
-    def _stated(self, source: Source, f: str, cells: Cells, where: object) -> tuple[str, Any] | None:
+    def _stated(self, source: Source, f: str, shape: Shape) -> tuple[str, Any] | None:
         """Return the outcome that one field states, and its value."""
-        cell, succeeding = self._cell(source, cells), self._succeeding[source.path]
+        cell, succeeding = self._cell(source, shape.cells), self._succeeding[source.path]
         # A flag that only a cas or a lock ever sets is padding on the other operations.
         is_filler = f not in CONDITIONAL and f not in succeeding and succeeding <= CONDITIONAL
         if cell is None and succeeding and succeeding.issubset(CONTROLS) and f not in CONTROLS:
@@ -185,7 +187,7 @@ class Outcomes:
                 return None
         if role_of(source.path) == "result" and is_observing(f) and not _is_outcome_of_read(source, cell):
             return None  # it is what the read returned
-        if cell is False and f in self._answered and succeeding and f not in succeeding:
+        if _is_unapplied(source.path, cell) and f in self._answered and succeeding and f not in succeeding:
             return None  # the flag is about updates, since reads succeed without it
 
         meaning = _meaning(source, cell)
@@ -196,16 +198,23 @@ class Outcomes:
         if cell is False and meaning == _UNSURE and source in self._mapping.sources:
             return "fail", cell
         if meaning is None and self._questions.is_new(f"{source.path}={word(cell)}"):
-            self._questions.ask(
-                f"{source.path}={word(cell)}",
-                f"{where} has the {source.path} {show(freeze(cell), 40)}, which is not a known outcome: give "
-                f"{field_options([f'outcome={source.path}:{word(cell)}=info'])} if the operation may have taken "
-                f"effect, {field_options([f'outcome={source.path}:{word(cell)}=fail'])} if it had none, or ok, "
-                "mismatch or absent in place of fail",
-            )
+            self._ask_about_word(f, source.path, cell, shape)
         return meaning or "info", cell
 
-    def _by_error(self, f: str, error: str, failure: tuple[str, Any] | None, where: object) -> str:
+    def _ask_about_word(self, f: str, path: str, cell: Any, shape: Shape) -> None:
+        def option(meaning: str) -> str:
+            return field_options([f"outcome={path}:{word(cell)}={meaning}"])
+
+        offers = f"{option('info')} if the operation may have taken effect"
+        if is_observing(f) and _has_answer(shape):  # as `info`, it would hide what the read has found
+            offers = f"{option('ok')} if the {f} was answered, {offers}"
+        self._questions.ask(
+            f"{path}={word(cell)}",
+            f"{shape} has the {path} {show(freeze(cell), 40)}, which is not a known outcome: give {offers}, "
+            f"{option('fail')} if it had none, or ok, mismatch or absent in place of fail",
+        )
+
+    def _by_error(self, f: str, error: str, failure: tuple[str, Any] | None, where: Shape) -> str:
         """Return the outcome of an operation that has an error, and at most a vague `failure` beside it."""
         named = declared_meaning(f, error, self._mapping) or outcome_of(error)
         if named in ("absent", "mismatch"):
@@ -218,14 +227,15 @@ class Outcomes:
             self._ask_about_meaning(f, error, meaning, where)
         elif failure is not None and outcome_of(failure[1]) != "info":
             self._ask_about_failure(f, *failure, where)
-        elif f not in self._without_error and not self._layout.is_declared("error"):
+        elif where.f not in self._without_error and not self._layout.is_declared("error"):
             self._ask_about_placeholder(f, error, where)
         return "info"
 
     def _ask_about_meaning(self, f: str, error: str, meaning: str, where: object) -> None:
         """Ask if an error has this meaning, ``absent`` or ``mismatch``."""
         description = "the value was not the expected one" if meaning == "mismatch" else "there was no value"
-        topic = f"{meaning}={re.sub('[0-9]+', '0', error)}"
+        # The numbers in a text, such as a port, vary. A code is a number alone.
+        topic = f"{meaning}={error if error.isdigit() else re.sub('[0-9]+', '0', error)}"
         if self._questions.is_new(topic):
             self._questions.ask(
                 topic,
@@ -287,6 +297,10 @@ class Outcomes:
         self._questions.ask(
             path, f'the field "{path}" of the {f} on {where} is {state}: give {", or ".join(offers)}'
         )
+
+
+def _is_unapplied(path: str, cell: Any) -> bool:
+    return cell is False and spelling(path) == _APPLIED
 
 
 def _has_answer(read: Shape) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats import stores
 from splitbrain.checkers.history import NoHistoryError
+from splitbrain.checkers.linear.anomalies import NEVER_WRITTEN
 from splitbrain.checkers.verdict import worst
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
@@ -104,7 +105,13 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     counts = ", ".join(f"{count} {valid}" for valid, count in total.items())
     wall_s = sum(checked.wall_s for checked in done)
     stream.write(f"{counted(len(done), 'history', 'histories')} in {wall_s:.1f} s: {counts}\n")
-    if args.expect is None and sum(map(_may_be_part, done)) > 1:
+    parts = list(filter(_may_be_part, done))
+    if args.expect is None and len(parts) > 1:
+        if len(parts) == len(done) and not faulty and _pass_only_together(args, parts):
+            raise ConfigError(
+                "these files fail alone, since they read each other's values, and pass as one history: add --join "
+                "if they are parts of one run, or else check each by a command of its own"
+            )
         stream.write(_MAY_BE_PARTS)
     for label, files in (("skipped (not a history)", skipped), ("could not be checked", faulty)):
         for file in files:
@@ -148,6 +155,17 @@ def _may_be_part(checked: Checked) -> bool:
         or stores.is_stored_run(file.parent)
     )
     return not is_of_run and file.name != "history.edn"
+
+
+def _pass_only_together(args: argparse.Namespace, parts: Sequence[Checked]) -> bool:
+    """Whether a history reads a value that it never writes, and all of them pass if they are joined."""
+    if not any(NEVER_WRITTEN in part.verdict.named_anomalies for part in parts):
+        return False
+    paths = tuple(part.path for part in parts)
+    try:
+        return check(args, Task(paths[0], joined=paths)).verdict.valid == "valid"
+    except HistoryError:  # they cannot be joined
+        return False
 
 
 def _may_skip(task: Task) -> bool:
