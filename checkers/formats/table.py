@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import csv
+import io
 import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from typing import IO, Any
@@ -20,6 +21,7 @@ from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.history.values import number
 
 SEPARATORS = ",;\t|"
+COMMENT_SIGNS = ("#", "//")
 #: Words that stand for null in the output of some programs.
 NAN_WORDS = frozenset({"NaN", "nan"})
 NULL_WORDS = NAN_WORDS | {"nil", "None", "NULL", "<NA>"}
@@ -52,9 +54,31 @@ def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> It
         raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None
 
 
-def is_comment(row: Sequence[str], width: int) -> bool:
-    """Whether a row of a table with so many columns is a comment. A row with most cells never is."""
-    return 2 * len(row) <= width and row[0].lstrip().startswith(("#", "//"))
+def without_comments(text: str, separator: str, is_comment: Callable[[str], bool]) -> tuple[str, int]:
+    """Return a table with an empty line in place of each comment, and their number.
+
+    A quote in a comment opens no cell, and a line inside a quoted cell is no comment.
+    """
+    if not any(sign in text for sign in COMMENT_SIGNS):
+        return text, 0
+    kept: list[str] = []
+    row_start = count = 0
+
+    def lines() -> Iterator[str]:
+        nonlocal count
+        for line in io.StringIO(text, newline=""):
+            is_skipped = len(kept) == row_start and is_comment(line)
+            count += is_skipped
+            kept.append("\r\n" if is_skipped else line)
+            yield kept[-1]
+
+    csv.field_size_limit(_CELL_BYTES_MAX)
+    try:
+        for _ in csv.reader(lines(), delimiter=separator):  # it takes no line beyond the row that it returns
+            row_start = len(kept)
+    except csv.Error:  # `rows_of` reports it
+        return text, 0
+    return "".join(kept), count
 
 
 def lacks_header(rows: Sequence[Sequence[str]]) -> bool:
@@ -194,6 +218,11 @@ class JsonRows:
         while True:
             chunk = self._file.read(max(size, len(self._rest)))
             data = self._rest + (chunk or b"\n")
+            has_sign = b"#" in data or (
+                b"/" in data and b"//" in data
+            )  # a search for one byte is the fastest
+            if has_sign and re.search(rb"\n[ \t]*(?:#|//)", b"\n" + data):
+                raise ValueError("a row may be a comment")
             if self._unseen_signs is not None:
                 self._unseen_signs = [sign for sign in self._unseen_signs if not re.search(sign, data)]
                 if not self._unseen_signs:

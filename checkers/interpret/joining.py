@@ -24,7 +24,7 @@ from splitbrain.checkers.interpret.names import CLIENT_ROLES, field_of, role_of
 from splitbrain.checkers.interpret.options import FieldMapping, Fields, mapping_of
 from splitbrain.checkers.interpret.reader import Reading
 from splitbrain.checkers.interpret.records import Record
-from splitbrain.checkers.interpret.sifting import list_of_operations
+from splitbrain.checkers.interpret.sifting import list_of_operations, questions_on_envelope
 from splitbrain.checkers.verdict.words import counted
 
 
@@ -112,7 +112,7 @@ class _Parts:
         for name, text, form in self._texts():
             parsed = readers.parse(text.data, form, name, self._mapping)
             if (member := list_of_operations(parsed.records, self._mapping, name)) is not None:
-                parsed = _unwrapped(parsed, member)
+                parsed = _unwrapped(parsed, member, self._mapping, name)
             # `text.cut` means that the compressed file ended early.
             parts[name] = parsed._replace(
                 truncation=parsed.truncation or f"{name}: the file is truncated" * text.cut
@@ -182,12 +182,13 @@ class _Parts:
         return part.records
 
 
-def _unwrapped(parsed: Parsed, member: Any) -> Parsed:
+def _unwrapped(parsed: Parsed, member: Any, mapping: FieldMapping, source: str) -> Parsed:
     """Take the records out of a file that is one map. Its other fields, such as the client, apply to each of them."""
     common = {name: value for name, value in parsed.records[0].items() if name != member}
     initial = common.pop("initial", None)
     header = parsed.header if initial is None else Header("history", initial=initial)
-    inside = parsed.inside(member)
+    questions = questions_on_envelope(common, member, mapping, source)
+    inside = parsed.inside(member)._replace(questions=[*parsed.questions, *questions.values()])
     return inside._replace(records=[{**common, **record} for record in inside.records], header=header)
 
 

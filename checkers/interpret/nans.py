@@ -81,4 +81,7 @@ def doubts_on_nans(history: History) -> Iterator[Doubt]:
         index, _ = next(iter(history.origin.nans))
         stored = Alternative((assume_field(STORED_NANS),), meaning="if the store can hold it")
         remedy = assume_option(ABSENT_NANS)
-        yield Doubt(f"the NaN at index {index}", EITHER, (stored,), remedy, "was taken for null", topic="NaN")
+        chosen = "was taken for null"
+        if not any(kind == "invoke" for _, kind in history.origin.nans):  # then this is the likely answer
+            chosen += f", since nothing writes it ({remedy} confirms that)"
+        yield Doubt(f"the NaN at index {index}", EITHER, (stored,), remedy, chosen, topic="NaN")

@@ -18,7 +18,6 @@ Two things stay assumed: a usual name has its usual meaning, and all times come 
 
 from __future__ import annotations
 
-import shlex
 from array import array
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -35,7 +34,6 @@ from splitbrain.checkers.history.assumptions import (
     CONVERT_ADVICE,
     Assumption,
     assume_option,
-    field_options,
     on_annotation,
 )
 from splitbrain.checkers.history.origin import Locator, OpenCell, Origin
@@ -63,7 +61,14 @@ from splitbrain.checkers.interpret.order import (
 from splitbrain.checkers.interpret.questions import Questions
 from splitbrain.checkers.interpret.records import Placement, Record, Records
 from splitbrain.checkers.interpret.shorthands import Shorthands
-from splitbrain.checkers.interpret.sifting import declared_markers, list_of_operations, markers
+from splitbrain.checkers.interpret.sifting import (
+    declared_markers,
+    doubtful_strays,
+    list_of_operations,
+    question_on_strays,
+    questions_on_envelope,
+    strays,
+)
 from splitbrain.checkers.interpret.span_times import span_times, time_columns
 from splitbrain.checkers.interpret.spans import client_of, index_clients, span_events
 from splitbrain.checkers.interpret.statement_cells import ask_about_statement_fields, statement_cells
@@ -171,6 +176,7 @@ class Reading:
 
     def _use_envelope(self, envelope: Record, name_of_list: Any) -> None:
         """Use the initial value of a file that is one map around its operations, and report its other fields."""
+        questions = questions_on_envelope(envelope, name_of_list, self.mapping, self.source)
         for raw_name, value in envelope.items():
             name = field_of(raw_name)
             # An "init" that is a flag, a text or a map may rather describe how the test was set up.
@@ -179,15 +185,11 @@ class Reading:
                 self.initial = replaced(value, None)
             elif name in self.mapping.ignored or raw_name == name_of_list:
                 continue
+            elif name in questions:
+                self._file_questions.append(questions[name])
             elif isinstance(value, list) and value:
                 self.assumptions.append(
                     Assumption(f"{counted(len(value), 'entry', 'entries')} of the list {name}")
-                )
-            elif name.startswith("init"):
-                initial = show(freeze(value), 200)
-                self._file_questions.append(
-                    f"the top-level field {name} could change the verdict. If it is the initial value, add: "
-                    f"--initial {shlex.quote(initial)} {field_options([f'ignore={name}'])}"
                 )
             else:
                 self.assumptions.append(Assumption(f"the top-level field {name}"))
@@ -284,7 +286,7 @@ class Reading:
 
     def _lay_out(self, records: Records) -> _LaidOut:
         """Leave out the rows that are no operations, join calls with their returns, and apply the options."""
-        records = self._without_markers(records)
+        records = self._without_strays(records)
         records, self.mapping = as_operations(records, self.mapping, self.source)
         self.shorthands.mapping = self.mapping
         whole_groups = self._whole_groups(records.shapes)
@@ -299,18 +301,27 @@ class Reading:
             records, cells, layout, unknown_fields(records, cells, layout, is_exempt=self.is_jepsen)
         )
 
-    def _without_markers(self, records: Records) -> Records:
-        """Skip the rows for faults and phases, and count them. A user's model may have operations of any name."""
-        places = declared_markers(records.shapes, self.mapping, self.source)
-        if not self.is_native and self.mapping.terms is None:
-            places |= markers(records.shapes, self.mapping, self.source)
+    def _without_strays(self, records: Records) -> Records:
+        """Skip and count the rows for faults and phases, and ask about other rows that are no operations."""
+        declared = declared_markers(records.shapes, self.mapping, self.source)
+        found = {}
+        if (
+            not self.is_native and self.mapping.terms is None
+        ):  # a user's model may have operations of any name
+            found = strays(records.shapes, self.mapping, self.source)
+        places = declared | found.keys()
         if not places or len(places) == len(records.shapes):
             return records
         records.need_each_record()
-        rows = f"{counted(len(places), 'row')} of faults or phases (from {records.where(min(places))} on)"
-        skipped = Assumption(rows, remedy=assume_option("lines"))
-        if "lines" not in self.mapping.ignored:
-            self.assumptions.append(skipped)
+        doubtful = doubtful_strays({place: found[place] for place in sorted(places - declared)}, self.mapping)
+        rows, first = counted(len(places), "row"), records.where(min(places))
+        if "lines" in self.mapping.ignored:
+            self.notes.append(f"the check skipped {rows} with no operation (from {first} on)")
+        elif doubtful:
+            self.questions.ask("strays", question_on_strays(doubtful, self.mapping, records.where))
+        else:
+            subject = f"{rows} of faults or phases (from {first} on)"
+            self.assumptions.append(Assumption(subject, remedy=assume_option("lines")))
         return Records(records.parsed.without(places))
 
     def _whole_groups(self, shapes: Sequence[Record]) -> tuple[str, ...]:

@@ -21,6 +21,7 @@ import csv
 import io
 import itertools
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -28,12 +29,12 @@ from splitbrain.checkers.compiled.rows import BLANKED, COMPARED, COPIED
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.parsed import NAN, Parsed
 from splitbrain.checkers.formats.table import (
+    COMMENT_SIGNS,
     NAN_WORDS,
     NULL_WORDS,
     ROUNDED,
     SEPARATORS,
     ends_in_cut_row,
-    is_comment,
     is_too_deep,
     lacks_header,
     names_by_position,
@@ -42,6 +43,7 @@ from splitbrain.checkers.formats.table import (
     rows_of,
     spaces_in_quotes,
     value_of,
+    without_comments,
 )
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
@@ -102,10 +104,14 @@ def start_of(text: str, mapping: FieldMapping) -> Start | None:
     if known := header_of(text, mapping):
         return Start(*known)
     head = text.split("\n", _HEADER_LINES)[:_HEADER_LINES]
-    lines = {
-        place: line for place, line in enumerate(head) if line.strip() and not line.startswith(("#", "//"))
-    }
+    plain_lines = [line for line in head if line.strip() and not line.lstrip().startswith(COMMENT_SIGNS)]
     for separator in (*SEPARATORS, " "):
+        width = len(_cells_in(plain_lines[0], separator)) if plain_lines else 0
+        lines = {
+            place: line
+            for place, line in enumerate(head)
+            if line.strip() and not _is_comment(line, separator, width)
+        }
         rows = [_cells_in(line, separator) for line in lines.values()]
         if len(rows) < 2 or len(rows[0]) < _KNOWN_FIELDS_MIN:
             continue
@@ -116,6 +122,23 @@ def start_of(text: str, mapping: FieldMapping) -> Start | None:
         if is_regular and (mapping.sources or _has_operations(rows[1:])):
             return Start(min(lines), separator, not lacks_header(rows))
     return None
+
+
+def _is_comment(line: str, separator: str, width: int) -> bool:
+    """Whether a line of a table with so many columns is a comment, and no row whose first cell begins like one.
+
+    >>> [_is_comment(line, ",", 4) for line in ("# kill a, b, c, d", "#phase,,,", "#a,swap,1,2", "# a,get,1,2")]
+    [True, True, False, False]
+    """
+    if not line.lstrip().startswith(COMMENT_SIGNS):
+        return False
+    first, *others = (cell.strip() for cell in _cells_in(line.strip("\r\n"), separator) or [line])
+    if any(map(operation_named, others)) and any(cell[:1].isdigit() for cell in others):
+        return False
+    # Prose has a space after its sign. If spaces separate the cells, that sign is a cell of its own.
+    is_prose = re.match(r"[#/]+$" if separator == " " else r"[#/]+ ", first) is not None
+    is_short = 2 * (1 + len(others)) <= width
+    return is_prose or is_short or not any(others)
 
 
 def _has_operations(rows: Sequence[Sequence[str]]) -> bool:
@@ -165,8 +188,8 @@ def expect_usable_head(head: Sequence[str], separator: str, mapping: FieldMappin
     expect_few_fields(dict.fromkeys(name for name in names if name not in mapping.ignored), source)
     for number, line in enumerate(head[:-1], 1):
         cells = names_in(line, separator)
-        if len(cells) == len(names) and not line.startswith("#") and any(map(operation_named, cells)):
-            if lacks_header([cells]):
+        if len(cells) == len(names) and any(map(operation_named, cells)):
+            if lacks_header([cells]) and not _is_comment(line, separator, len(names)):
                 raise HistoryError(
                     f"{source}: row {number} is an operation above the header: move the header up"
                 )
@@ -200,12 +223,14 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     separator = start.separator
     head = text.split("\n", start.line + 1)[: start.line + 1]
     expect_usable_head(head, separator, mapping, source)
+    width = len(_cells_in(head[-1], separator))
+    # The first row may begin like a comment, and a quote above it opens no cell.
+    _, newline, body = text.split("\n", start.line)[-1].partition("\n")
+    body, comment_count = without_comments(body, separator, lambda line: _is_comment(line, separator, width))
+    text = "\n" * start.line + head[-1] + newline + body
     rows = list(rows_of(io.StringIO(text, newline=""), separator, start.line, source))
     if not rows:
         raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
-    width = len(rows[0][1])
-    comment_count = titles_in(head, separator) + sum(is_comment(row, width) for _, row in rows[1:])
-    rows[1:] = [(line, row) for line, row in rows[1:] if not is_comment(row, width)]
     header = rows[0][1] if start.has_header else names_by_position(max(len(row) for _, row in rows))
     names, rows = list(map(field_of, header)), [(line, row) for line, row in rows if row != header]
     truncation = ""
@@ -243,7 +268,7 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         truncation=truncation,
         open_cell=None if truncation else open_cell(text, names, cells),
         questions=questions + space_questions,
-        comment_count=comment_count,
+        comment_count=titles_in(head, separator) + comment_count,
         may_have_nans=any(cell.strip() in NAN_WORDS for row in cells for cell in row),
     )
 

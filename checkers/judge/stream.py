@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.formats.jsonl import is_cut, split_header
+from splitbrain.checkers.formats.jsonl import is_comment, is_cut, split_header
 from splitbrain.checkers.history import (
     READS,
     WRITES,
@@ -45,6 +45,7 @@ from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.strength import ReadCounts
+from splitbrain.checkers.verdict.words import counted
 
 #: If more lines than this have the time 0 at the start, the history is taken to have no times.
 _HELD_MAX = 1_000
@@ -121,6 +122,7 @@ class _Stream:
         assumptions: by topic, the first guess that cannot change the verdict.
         reads: the successful reads, by whether they saw a write.
         has_tested_read: whether some read could have failed.
+        comment_count: the lines that were skipped as comments.
     """
 
     source: str
@@ -143,6 +145,7 @@ class _Stream:
     late_reads: LateReads = field(default_factory=LateReads)
     reads: Counter[bool] = field(default_factory=Counter)
     has_tested_read: bool = False
+    comment_count: int = 0
 
     @property
     def has_stopped(self) -> bool:
@@ -154,6 +157,9 @@ class _Stream:
         if number == 1:
             line = self._take_header(line)
         if not line.strip():
+            return
+        if is_comment(line):
+            self.comment_count += 1
             return
         if not line.endswith(b"\n") and is_cut(line):
             raise HistoryError(
@@ -342,7 +348,10 @@ class _Stream:
         if verdict.valid == "invalid":
             self._require_register()
             self.reader.check_violation()
-        verdict = replace(self._with_strength(verdict), notes=notes_on(self.reader.assumptions()))
+        notes = notes_on(self.reader.assumptions())
+        if self.comment_count:
+            notes += (f"the check skipped {counted(self.comment_count, 'line')} of comments",)
+        verdict = replace(self._with_strength(verdict), notes=notes)
         verdict = verdict.with_unchecked(tuple(self.errors.parts(verdict.model)))
         if verdict.valid != "invalid":
             verdict = replace(verdict, notes=(*verdict.notes, *self.errors.notes()))

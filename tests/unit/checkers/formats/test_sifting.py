@@ -2,13 +2,16 @@
 
 import io
 import json
+import re
 
 import pytest
 
 from splitbrain import HistoryError, check
 from splitbrain.checkers.history import AmbiguousHistoryError
 from splitbrain.checkers.interpret import scanning, table
+from splitbrain.checkers.interpret.joining import read_joined
 from splitbrain.checkers.interpret.names import role_of
+from splitbrain.checkers.judge.stream import check_stream
 from tests.support.history_files import as_csv, as_json_lines
 
 pytestmark = [
@@ -85,7 +88,8 @@ def test_a_second_list_of_operations_is_a_question(is_nested):
     [
         {"op": "kill-leader", "target": "n2", "start": 6, "end": 7},
         {"client": "nemesis", "op": "slow", "value": "n2", "start": 6, "end": 7},
-        {"op": "warm-up"},
+        {"phase": "warm-up"},
+        {"type": "nemesis", "action": "slow", "healthy": True},
         {"stage": "heal"},
     ],
 )
@@ -111,6 +115,84 @@ def test_a_row_that_may_be_an_operation_is_not_skipped(row):
         verdict_on(as_json_lines([*overwrite(2), row]))
 
 
+@TWINS
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+@pytest.mark.parametrize(
+    "row",
+    [
+        {"op": "read_after_restart", "value": 1, "start": 50, "end": 51},
+        {"op": "restart_and_wipe", "start": 50, "end": 51},
+        {"op": "restart", "state": 1, "start": 50, "end": 51},
+        {"op": "final_read", "state": 1, "time": 50},
+        {"op": "clear", "time": 50},
+        {"type": "phase", "op": "verify", "value": 1, "start": 50, "end": 51},
+        {"type": "nemesis", "op": "verify", "value": 1},
+        {"client": "nemesis", "op": "corrupt", "key": "x", "value": 9},
+        {"phase": "final", "x": 1},
+        {"state_after_restart": 1},
+        {"initial": 5},
+        {"model": "fifo-queue", "seed": 4},
+    ],
+)
+def test_a_row_that_may_hold_data_is_skipped_only_by_an_option(seen, verdict, write, row):
+    text = write([*overwrite(seen), row])
+    with pytest.raises(AmbiguousHistoryError, match="did or saw, add: --assume irrelevant-lines"):
+        verdict_on(text)
+    found = verdict_on(text, "assume=irrelevant-lines")
+    assert found.valid == verdict
+    assert "skipped 1 row with no operation" in screen(found)
+
+
+@TWINS
+def test_a_read_with_a_fault_in_its_name_is_offered_as_a_read(seen, verdict):
+    final_read = {"op": "read_after_restart", "key": "x", "value": seen, "start": 50, "end": 51}
+    text = as_json_lines([*overwrite(2), final_read])
+    with pytest.raises(AmbiguousHistoryError, match="operations, add: --field f=op:read_after_restart=read"):
+        verdict_on(text)
+    assert verdict_on(text, "f=op:read_after_restart=read").valid == verdict
+
+
+@pytest.mark.parametrize(
+    ("row", "option"), [({"initial": 5}, "--initial 5"), ({"model": "fifo-queue"}, "--model fifo-queue")]
+)
+def test_a_row_of_settings_is_offered_as_options(row, option):
+    with pytest.raises(AmbiguousHistoryError, match=f"settings, add: {option} --assume irrelevant-lines"):
+        verdict_on(as_json_lines([row, *overwrite(2)]))
+
+
+@TWINS
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("reads", [[2, "get", "x", 1, 50, 51]]),
+        ("reads", [{"client": 2, "read": 1, "start": 50, "end": 51}]),
+        ("final_reads", [{"value": 1, "start": 50, "end": 51}]),
+        ("final", [1]),
+        ("final", {"reads": [{"value": 1}]}),
+        ("phases", [{"name": "final", "state": 1}]),
+        ("init", [{"name": "x", "value": 5}]),
+    ],
+)
+def test_a_second_list_that_may_hold_data_is_skipped_only_by_an_option(seen, verdict, name, content):
+    text = json.dumps({"ops": overwrite(seen), name: content})
+    with pytest.raises(AmbiguousHistoryError, match=f"did or saw, add: --field ignore={name}"):
+        verdict_on(text)
+    assert verdict_on(text, f"ignore={name}").valid == verdict
+
+
+def test_a_second_list_is_a_question_in_joined_files_too(tmp_path):
+    paths = [tmp_path / "a.json", tmp_path / "b.json"]
+    for path, write in zip(paths, rows(("put", 1), ("put", 2)), strict=True):
+        path.write_text(json.dumps({"ops": [write], "final": [1]}))
+    with pytest.raises(AmbiguousHistoryError, match="the top-level field final could change the verdict"):
+        read_joined(paths)
+
+
+def test_a_list_of_initial_elements_is_offered_as_the_initial_value():
+    with pytest.raises(AmbiguousHistoryError, match=r"add: --initial '\[5\]' --field ignore=initial_state"):
+        verdict_on(json.dumps({"initial_state": [5], "ops": rows(("add", 6), ("read", [5, 6]))}))
+
+
 def test_a_read_without_a_client_is_checked():
     stale_read = {"op": "get", "key": "x", "value": 1, "start": 50, "end": 51}
     assert verdict_on(as_json_lines([*overwrite(2), stale_read])).valid == "invalid"
@@ -132,6 +214,46 @@ def test_comments_are_skipped(seen, verdict, write, sign):
     found = verdict_on("\n".join([f"{sign} seed 7", *lines, f"{sign} healed", last, ""]))
     assert found.valid == verdict
     assert "skipped 2 lines of comments" in screen(found)
+
+
+@TWINS
+@pytest.mark.parametrize(
+    ("separator", "comment"),
+    [
+        (",", '# fault,"kill'),
+        (",", "# kill n1, n2, n3, n4"),
+        (",", "# phase 2,,,,,"),
+        (",", "#phase,,,,,"),
+        (",", "# a, b, c, d, e, f"),
+        (" ", "# kill the leader now"),
+        (" ", "# then read the key again"),
+    ],
+)
+def test_a_comment_hides_no_row_of_a_table(seen, verdict, separator, comment):
+    lines = as_csv(overwrite(seen)).replace(",", separator).splitlines()
+    found = verdict_on("".join(f"{comment}\n{line}\n" for line in lines))
+    assert found.valid == verdict
+    assert "skipped 4 lines of comments" in screen(found)
+
+
+@pytest.mark.parametrize(("seen", "verdict"), [("b", "valid"), ("c", "invalid")])
+def test_a_line_inside_a_quoted_cell_is_no_comment(seen, verdict):
+    assert verdict_on(as_csv(rows(("put", "a\n# b\nz"), ("get", f"a\n# {seen}\nz")))).valid == verdict
+
+
+@pytest.mark.parametrize(("seen", "verdict"), [(1, "valid"), ("", "invalid")])
+def test_a_first_row_that_begins_like_a_comment_is_an_operation(seen, verdict):
+    text = f"#a,put,1,10,20\nb,put,7,22,24\nb,get,7,25,28\n#a,get,{seen},50,60\n"
+    assert verdict_on(text, "key=col1", "f=col2", "value=col3", "call=col4", "return=col5").valid == verdict
+
+
+@TWINS
+def test_a_stream_skips_comments(seen, verdict):
+    lines = as_json_lines(events(("write", 1, 1), ("write", 2, 2), ("read", None, seen))).splitlines()
+    text = "".join(f"# next\n{line}\n" for line in lines)
+    found = check_stream(io.BytesIO(text.encode()), "history", "register", is_finite=True)
+    assert found.valid == verdict
+    assert "skipped 6 lines of comments" in screen(found)
 
 
 def test_an_operation_is_no_comment_and_no_title():
@@ -223,6 +345,16 @@ def test_a_verdict_that_depends_on_nan_is_a_question(text):
         verdict_on(text)
     assert verdict_on(text, "assume=nan-is-absent").valid == "valid"
     assert verdict_on(text, "assume=nan-is-a-value").valid == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("steps", "likely"),
+    [(("put,x,1", "delete,x,", "get,x,NaN"), "nan-is-absent"), (("put,x,NaN", "get,x,"), "nan-is-a-value")],
+)
+def test_nan_is_first_offered_as_a_value_only_if_it_is_written(steps, likely):
+    with pytest.raises(AmbiguousHistoryError) as question:
+        verdict_on(table_of(*steps))
+    assert re.findall("--assume ([a-z-]+)", str(question.value))[0] == likely
 
 
 def test_nan_needs_no_question_if_it_fills_all_empty_cells_or_changes_nothing():
