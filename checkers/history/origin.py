@@ -74,6 +74,7 @@ class Origin:
         has_whole_operations: whether a record is an operation with both of its times, indexed by its position.
         name_field: the field that names the operations, if ``--field`` could rename them; else "".
         result_field: the field that holds what reads return; "" if there is no file.
+        fs_without_result: the operations that ever succeed with an empty cell in a field for results alone.
         nans: by its index and type, the value of each event that has a NaN, which the events have as null.
         open_cell: see `OpenCell`.
         statement_cells: for a log of statements, by the index of each event and whether it is an invocation.
@@ -90,6 +91,7 @@ class Origin:
     has_whole_operations: bool = False
     name_field: str = ""
     result_field: str = ""
+    fs_without_result: frozenset[str] = frozenset()
     nans: Mapping[tuple[int, str], Any] = field(default_factory=dict)
     open_cell: OpenCell | None = None
     statement_cells: Mapping[tuple[int, bool], StatementCells] = field(default_factory=dict)

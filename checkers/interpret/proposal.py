@@ -8,8 +8,11 @@
     argument, result     reads repeat what updates have
     old, new             only a cas has values
     outcome, error       the words are known as such
-    key                  a read agrees with the write whose value it returns
-    process              the operations of one value never overlap
+    process              the operations of one value never overlap, and reads see the writes of other values
+    key                  a read agrees with the write whose value it returns, and the values cannot be clients
+
+A field that could be either a key or a process is offered neither. As a key, a client would hide stale reads, and as a
+process, a key would merge objects.
 
 The values only order what is offered. A proposal is a question, and no verdict rests on it until the user gives it as
 options. A *column* has one cell for each examined record, and a *place* is a position in it.
@@ -51,8 +54,10 @@ WORDS_MAX = 12
 _MOST = 0.8
 #: Operations are *short* if they last at most this share of the history on average.
 _SHORT = 0.2
-#: A field is a second key, or a key despite some reads, only if its support is less likely than this by chance.
-_CHANCE_MAX = 0.01
+#: A field is a key only if this share of the reads supports that, and chance explains it less often than that.
+_AGREEMENT_MIN, _CHANCE_MAX = 0.9, 0.01
+#: Fewer reads that return the value of another label may be the faults of a store with keys.
+_CROSSINGS_MIN = 3
 _TYPES_BY_WORD = {
     **OUTCOMES,
     **dict.fromkeys((*CALLS, "invocation", "invoked", "inv", "req", "send"), "invoke"),
@@ -95,8 +100,8 @@ class Proposal:
         if self.is_complete:
             self._find_data()
             self._find_outcomes()
-            self._find_key()
             self._find_process()
+            self._find_key()
             if self.options or self._free:  # without another question, the judge offers it if it is needed
                 self._rename_operations()
 
@@ -349,32 +354,50 @@ class Proposal:
                 columns[path] = list(map(hashable, cells))
         return columns
 
-    def _find_key(self) -> None:
-        writers, columns = defaultdict(list), self._labels()
+    def _sightings(self) -> list[tuple[int, list[int]]]:
+        """Return each read of a written value, with the writes that have this value."""
+        writers = defaultdict(list)
         for place in self._writes:
             for value in self._data(self._paths("value", "argument"), [place]):
                 writers[value].append(place)
-        # Each read whose value only one write has, with that write.
-        pairs = [
-            (place, writers[value][0])
+        return [
+            (place, writers[value])
             for place in self._reads
             for value in self._data(self._paths("value", "result"), [place])
-            if len(writers.get(value, ())) == 1
+            if value in writers
         ]
+
+    def _find_key(self) -> None:
+        pairs = [(read, writes[0]) for read, writes in self._sightings() if len(writes) == 1]
         if not pairs:
             return
         chances = {}
-        for path, labels in columns.items():
+        for path, labels in self._labels().items():
             agreements = sum(labels[read] == labels[write] for read, write in pairs)
             # Neighbours agree by chance if one label prevails, or if the labels are phases of the test.
             alike = sum(labels[first] == labels[second] for (first, _), (second, _) in pairwise(pairs))
             chance = max(alike / len(pairs), max(Counter(labels).values()) / len(labels))
-            is_certain = agreements >= 0.9 * len(pairs) and chance**agreements < _CHANCE_MAX
-            is_plausible = agreements == len(pairs) and not self._paths("key")
-            if (is_certain or is_plausible) and self._splits_keys(labels):
+            is_supported = agreements >= _AGREEMENT_MIN * len(pairs) and chance**agreements < _CHANCE_MAX
+            if is_supported and self._splits_keys(labels) and not self._may_be_clients(labels):
                 chances[path] = chance
         if chances:
             self._offer("key", min(chances, key=chances.__getitem__))
+
+    def _may_be_clients(self, labels: Sequence[Hashable]) -> bool:
+        """Whether the labels could name the clients, or something that each client stays with, such as its node."""
+        if not self._paths("process"):
+            return not self._has_overlaps(labels)
+        clients = list(map(hashable, self._column(self._paths("process")[0])))
+        calls = self._places(set(self._names), of_calls=True)
+        return len({(clients[place], labels[place]) for place in calls}) == len(
+            {clients[place] for place in calls}
+        )
+
+    def _may_be_keys(self, labels: Sequence[Hashable]) -> bool:
+        """Whether few reads return a value that was written only under other labels."""
+        sightings = self._sightings()
+        crossings = sum(all(labels[read] != labels[write] for write in writes) for read, writes in sightings)
+        return crossings < _CROSSINGS_MIN or crossings <= (1 - _AGREEMENT_MIN) * len(sightings)
 
     def _splits_keys(self, labels: Sequence[Hashable]) -> bool:
         """Whether the operations of one key have several labels, each of them with updates."""
@@ -392,8 +415,13 @@ class Proposal:
             columns = self._labels()
         if not self._has_overlaps([None] * len(self._cells)):  # then any field would fit
             return
+        fitting = {path: labels for path, labels in columns.items() if not self._has_overlaps(labels)}
+        # Concurrent events need a field that pairs them, whatever else it may be.
+        is_needed = self._are_events and not self._paths("id") and len(fitting) == 1
         counts = {
-            path: len(set(labels)) for path, labels in columns.items() if not self._has_overlaps(labels)
+            path: len(set(labels))
+            for path, labels in fitting.items()
+            if is_needed or not self._may_be_keys(labels)
         }
         if counts:
             self._offer("process", min(counts, key=counts.__getitem__))

@@ -226,6 +226,10 @@ class Reading:
             self.origin = replace(self.origin, name_field=layout.path("f"))
         for role in filter(layout.has, ("value", "result")):
             self.origin = replace(self.origin, result_field=layout.path(role))
+        if layout.has("result"):
+            empty = (entry for entry, row in zip(found, rows, strict=True) if row.get("result") is None)
+            fs = frozenset(entry.f for entry in empty if entry.type == "ok")
+            self.origin = replace(self.origin, fs_without_result=fs)
         history = self.history(lines, locator, is_final=False)
         unexplained = {entry.f for entry in found if entry.is_unexplained}
         if unexplained and not self.questions.are_open:

@@ -51,7 +51,7 @@ _MEANINGS = {**dict.fromkeys(LOOKUPS | REMOVALS, "absent"), "cas": "mismatch"}
 #: With more patterns than this for one meaning, ``*`` stands for every error that is not ruled out.
 _PATTERNS_MAX = 3
 _NULL_WORDS = frozenset(
-    {"nil", "(nil)", "<nil>", "null", "none", "empty", "absent", "miss", "missing", "undefined"}
+    {"nil", "(nil)", "<nil>", "null", "none", "empty", "absent", "miss", "missing", "undefined", "-"}
 )
 #: A quoted key in an error, as in ``KeyError: 'timeout'``.
 _QUOTED = re.compile(r"""(?<!\w)b?('[^']*'|"[^"]*")""")

@@ -5,7 +5,7 @@ Each comes with a `Doubt`, whose other meanings are the models that check it. If
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Literal
 
@@ -134,14 +134,27 @@ def doubts_on_successes(history: History, name: str, uses: Mapping[str, Use]) ->
     suspects = possible_rejections(history, uses)
     if not suspects:
         return
+    fields = _nulls_as_failures(history, suspects)
     if isinstance(suspects[0].value, dict):
         remedy = f"name the field with the outcome, as in --field outcome=result.ok, or {remedy}"
-    else:
+    elif not fields:
         remedy = f'record a rejection as false or as "fail", or {remedy}'
-    rejected = Alternative(meaning="if it means a rejection", rewrite=partial(as_rejections, suspects))
+    rejected = Alternative(
+        fields, meaning="if it means a rejection", rewrite=partial(as_rejections, suspects)
+    )
     yield Doubt(
         _result_of(suspects[0]), INVALID, (rejected,), remedy, "was taken for a success", topic="rejections"
     )
+
+
+def _nulls_as_failures(history: History, suspects: Sequence[Op]) -> tuple[str, ...]:
+    """Return the value of ``--field`` that makes just these completions fail; nothing if it would change others."""
+    fs = {op.f for op in suspects}
+    are_nulls = all(op.value is None for op in suspects)
+    # The option also fails any other operation without a result. A rejected cas says more than a failure.
+    if are_nulls and fs <= {"acquire", "release"} and len(fs) == len(history.origin.fs_without_result):
+        return (f"outcome={history.origin.result_field}:null=fail",)
+    return ()
 
 
 def _result_of(op: Op) -> str:

@@ -73,6 +73,7 @@ def as_events(rows, names):
 
 
 def drawn_log(rng, extra, *, is_faulty):
+    """Return the text of a log, and those of its fields that matter although they may be left over."""
     names = {field: rng.choice(choices) for field, choices in NAMES.items()}
     write, read = rng.choice(VERBS)
     fields = rng.sample(sorted(names), len(names))
@@ -84,12 +85,13 @@ def drawn_log(rng, extra, *, is_faulty):
             rows[-1][EXTRA] = one["label"] if one["is_write"] else 0
         elif extra is not None:
             rows[-1][EXTRA] = number if extra == "counter" else one["label"]
+    mattering = [names["key"], EXTRA] if MATTERS[extra] else [names["key"]]
     form = rng.choice(["lines", "table", "bare table", "events"])
     if form == "events":
-        return as_json_lines(as_events(rows, names))
-    if form == "lines":
-        return as_json_lines(rows)
-    return as_csv(rows) if form == "table" else as_csv(rows).partition("\n")[2]
+        return as_json_lines(as_events(rows, names)), mattering
+    if form == "bare table":
+        return as_csv(rows).partition("\n")[2], [f"col{list(rows[0]).index(name) + 1}" for name in mattering]
+    return as_json_lines(rows) if form == "lines" else as_csv(rows), mattering
 
 
 def offers_in(message):
@@ -120,7 +122,8 @@ def test_the_first_offer_misleads_only_by_ignoring_a_field_that_matters(count):
     for seed in range(count):
         rng = random.Random(f"offers {seed}")
         extra, is_faulty = rng.choice(list(MATTERS)), rng.random() < 0.5
-        text, truth = drawn_log(rng, extra, is_faulty=is_faulty), "invalid" if is_faulty else "valid"
+        text, mattering = drawn_log(rng, extra, is_faulty=is_faulty)
+        truth = "invalid" if is_faulty else "valid"
 
         fields, pasted = [], 0
         outcome, offers = outcome_of(text)
@@ -129,12 +132,65 @@ def test_the_first_offer_misleads_only_by_ignoring_a_field_that_matters(count):
             pasted += 1
             outcome, offers = outcome_of(text, fields)
 
-        ignores_what_matters = MATTERS[extra] and any(field.startswith("ignore=") for field in fields)
+        ignored = ",".join(field.removeprefix("ignore=") for field in fields if field.startswith("ignore="))
+        ignores_what_matters = not set(mattering).isdisjoint(ignored.split(","))
         assert outcome == truth or ignores_what_matters, (seed, fields)
         assert outcome == truth or leads_to(truth, text, [], rounds=2), (seed, fields)
         paste_counts[pasted] += 1
     assert min(paste_counts[1], paste_counts[2]) > count / 10, paste_counts
     assert paste_counts[3] == 0, paste_counts
+
+
+def short_log(rng, *, is_key, is_faulty):
+    """Return a few operations of two lanes, in each of which none overlap. The lanes are keys, or else clients."""
+    rows = []
+    for lane in "ab":
+        time = rng.randrange(1000, 1050)
+        for _ in range(rng.randint(0, 8)):
+            length = 2 * rng.randint(10, 40)
+            rows.append({EXTRA: lane, "op": rng.choice(["put", "get"]), "start": time, "end": time + length})
+            time += length + rng.randint(1, 20)
+    ending = [("a", "put"), ("a" if is_key else "b", "put"), ("a", "get")]
+    for number, (lane, f) in enumerate(ending):
+        rows.append({EXTRA: lane, "op": f, "start": 5000 + 100 * number, "end": 5050 + 100 * number})
+
+    state = {}
+    for number, row in enumerate(sorted(rows, key=lambda row: row["start"] + row["end"]), 100):
+        key = row[EXTRA] if is_key else None
+        if row["op"] == "put":
+            state[key] = number
+        row["value"] = state.get(key)
+    if is_faulty:
+        rows[-1]["value"] = rows[-3]["value"]
+    return as_csv(rows)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("count", cases([150, 3000], default=[150]))
+def test_no_client_is_proposed_as_a_key_and_no_key_as_a_client(count):
+    for seed in range(count):
+        rng = random.Random(f"lanes {seed}")
+        is_key, is_faulty = rng.random() < 0.5, rng.random() < 0.5
+        text = short_log(rng, is_key=is_key, is_faulty=is_faulty)
+        _, offers = outcome_of(text)
+
+        right_offer = [f"key={EXTRA}"] if is_key else [f"process={EXTRA}"]
+        assert offers == [] or offers[0] in (right_offer, [f"ignore={EXTRA}"]), seed
+        truth = "invalid" if is_faulty else "valid"
+        assert validity(text, *right_offer, model="register") == truth, seed
+        if is_key and offers:
+            assert right_offer in offers, seed
+
+
+@pytest.mark.parametrize("client_field", [None, "client"])
+def test_clients_that_see_only_their_own_writes_are_not_proposed_as_keys(client_field):
+    rows = []
+    for number in range(1, 40):
+        lane = number % 3
+        common = {EXTRA: lane, "value": number} | ({client_field: lane} if client_field else {})
+        rows.append(common | {"op": "put", "start": 10 * number, "end": 10 * number + 4})
+        rows.append(common | {"op": "get", "start": 10 * number + 20, "end": 10 * number + 24})
+    assert offers_in(question_on(as_csv(rows)))[0] == [f"ignore={EXTRA}"]
 
 
 @pytest.fixture(params=["scanned", "parsed"])
@@ -170,6 +226,7 @@ def test_the_phase_of_a_test_is_not_proposed_as_a_key():
 
 def test_a_question_is_a_table_and_a_line():
     text = "who,op,key,val,t0,t1\n1,put,k,17,100,140\n2,get,k,17,110,190\n1,get,k,17,150,170\n"
+    text += "2,get,k,17,200,210\n2,get,k,17,220,230\n"
     assert question_on(text).splitlines() == [
         "history: no field is known to hold an operation's start, end or process",
         "  field  such as  role",
@@ -232,7 +289,7 @@ def test_the_only_fields_with_data_are_not_offered_to_be_ignored():
 
 
 @pytest.mark.usefixtures("_both_readers")
-@pytest.mark.parametrize("absent", ["", -1])
+@pytest.mark.parametrize("absent", ["", -1, "-"])
 @pytest.mark.parametrize("model", [None, "register"])
 def test_a_placeholder_that_nothing_wrote_is_a_question_and_excuses_no_loss(absent, model):
     steps = [op("read", absent), op("write", 1), op("read", 1)]
@@ -279,8 +336,16 @@ def test_null_beside_ok_may_be_the_refusal_of_a_lock(write, owners):
         first = op("lock", owners[0], client=0, start=1, end=2, result="OK")
         return write([first, op("lock", owners[1], client=1, start=3, end=4, result=result)])
 
-    assert "valid if it means a rejection" in question_on(locks(None))
+    assert offers_in(question_on(locks(None))) == [["outcome=result:null=fail"]]
+    assert validity(locks(None), "outcome=result:null=fail") == "valid"
     assert validity(locks("OK")) == "invalid"
+
+
+@pytest.mark.usefixtures("_both_readers")
+@pytest.mark.parametrize(("unlocked", "offers"), [("OK", [["outcome=result:null=fail"]]), (None, [])])
+def test_null_is_offered_as_a_failure_only_if_no_unlock_would_fail_too(unlocked, offers):
+    text = log(op("lock", result="OK"), op("lock", result=None, client=1), op("unlock", result=unlocked))
+    assert offers_in(question_on(text)) == offers
 
 
 @pytest.mark.parametrize(("is_free", "verdict"), [(False, "valid"), (True, "invalid")])
