@@ -135,7 +135,8 @@ def test_the_first_offer_misleads_only_by_ignoring_a_field_that_matters(count):
         ignored = ",".join(field.removeprefix("ignore=") for field in fields if field.startswith("ignore="))
         ignores_what_matters = not set(mattering).isdisjoint(ignored.split(","))
         assert outcome == truth or ignores_what_matters, (seed, fields)
-        assert outcome == truth or leads_to(truth, text, [], rounds=2), (seed, fields)
+        rounds = 1 + len(mattering)  # the missing roles, and then each field that may be left over
+        assert outcome == truth or leads_to(truth, text, [], rounds), (seed, fields)
         paste_counts[pasted] += 1
     assert min(paste_counts[1], paste_counts[2]) > count / 10, paste_counts
     assert paste_counts[3] == 0, paste_counts
