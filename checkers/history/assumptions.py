@@ -42,7 +42,10 @@ NAMED_ASSUMPTIONS = {
     "revisions": NamedAssumption(
         "irrelevant-revisions", "revisions that the model does not use are irrelevant"
     ),
-    "lines": NamedAssumption("irrelevant-lines", "the lines of a log that cannot be parsed are irrelevant"),
+    "lines": NamedAssumption(
+        "irrelevant-lines",
+        "lines that cannot be parsed, and rows or lists that hold no operations, are irrelevant",
+    ),
     "reasons": NamedAssumption(
         "harmless-errors", "errors without a declared meaning say nothing about the data"
     ),

@@ -61,8 +61,12 @@ def question_on_fields(
         answer = field_options([*proposed, f"ignore={','.join(leftovers)}"])
         lines.append(f"If{', besides,' if proposed else ''} {subject} {_HAS_NO_BEARING}, add: {answer}")
         lines.append("Otherwise give a role of docs/other-formats.md, such as one of these:")
+    has_clients = any(layout.role_of(path) == "process" for one in cells for path in one)
     for path, values in list(leftovers.items())[:_OFFERS_MAX]:
-        lines.append(f"  {'; '.join(_offers(path, values))}")
+        offers = list(_offers(path, values))
+        if not has_clients and type(values[0]) in (int, str):
+            offers.insert(1, f"{field_options([f'process={path}'])} if it names the client")
+        lines.append(f"  {'; '.join(offers)}")
     if proposal.lacks_data or proposal.has_unknown_operations:
         lines.append("If no role fits, translate the file with --convert FILE.py:FUNCTION (docs/convert.md)")
     return "\n".join(lines)
