@@ -179,6 +179,9 @@ class Layout:
             None,
         )
 
+    def has_role(self, path: str, role: str) -> bool:
+        return any(source.path == path for source in self.sources(role))
+
     def is_declared(self, role: str) -> bool:
         """Whether an option names a field with this role."""
         return any(source.role == role for source in self._mapping.sources)
@@ -189,6 +192,8 @@ class Layout:
             given = {source.role for source in self._mapping.sources if source.path == path}
             # A field such as "result" still holds what reads return, if the user says what it is for updates.
             keeps_role = role in ("value", "result") and given <= {"outcome", "rows", "argument"}
+            # Likewise, a flag such as "ok" is still the outcome of updates, if it says whether reads found their key.
+            keeps_role |= role == "outcome" and given == {"found"}
             if given and not keeps_role and (path, given) != ("value", {"result"}):
                 continue
             if role is None:

@@ -173,6 +173,8 @@ class Outcomes:
 
     def _stated(self, source: Source, f: str, shape: Shape) -> tuple[str, Any] | None:
         """Return the outcome that one field states, and its value."""
+        if is_observing(f) and self._layout.has_role(source.path, "found"):
+            return None
         cell, succeeding = self._cell(source, shape.cells), self._succeeding[source.path]
         # A flag that only a cas or a lock ever sets is padding on the other operations.
         is_filler = f not in CONDITIONAL and f not in succeeding and succeeding <= CONDITIONAL

@@ -204,6 +204,8 @@ class Responses:
             has_result = entry.result is not None and entry.result is not entry.argument
             if f not in self._habits.finding or has_result:
                 return None
+        elif not is_observing(f) and self._layout.has_role(self._layout.path("found"), "outcome"):
+            return None
         is_found = bool(flag)
         # Go writes false on operations that never set the flag. Writes show whether this recorder does.
         is_set = f in self._habits.finding or not self._habits.flags_writes

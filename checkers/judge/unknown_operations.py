@@ -64,12 +64,14 @@ def model_skeleton(history: History) -> str:
         "",
         "class Model:",
         '    name = "my-model"',
+        "    by_key = True  # each key has its own state; delete this if an operation can involve several",
         "",
         "    def initial(self):",
         "        return ()",
         "",
         "    def step(self, state, operation):",
         "        # Return the next state, or Inconsistent(reason).",
+        "        # An operation has f, key, argument, result and status.",
     ]
     for f in sorted(history.client_fs())[:_BRANCHES_MAX]:
         # `samples` has at least one event of each kind. `show(freeze(...))` formats a value, up to a length.

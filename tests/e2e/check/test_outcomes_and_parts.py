@@ -74,3 +74,25 @@ def test_files_that_pass_only_together_raise_a_question(cli, tmp_path, seen, cod
     done = cli("check", "a.csv", "b.csv", cwd=tmp_path)
     assert done.returncode == code
     assert ("add --join" in done.stderr) == (code == 254)
+
+
+@pytest.mark.parametrize(("last_read", "code"), [("3,get,x,,1,9,10,true,", 0), ("3,get,x,,,9,10,false,", 1)])
+def test_a_flag_can_be_found_on_reads_and_the_outcome_of_writes(cli, tmp_path, last_read, code):
+    write_rows(
+        tmp_path / "a.csv",
+        "client,op,key,value,result,start,end,ok,error",
+        "1,get,x,,,1,2,false,",
+        "1,put,x,1,,3,4,true,",
+        "2,get,x,,,5,6,false,timeout",
+        "1,put,x,2,,7,8,false,timeout",
+        last_read,
+    )
+    done = cli("check", "a.csv", "--field", "found=ok", "--field", "outcome=ok:false=info", cwd=tmp_path)
+    assert done.returncode == code
+
+
+def test_a_false_flag_that_is_found_on_reads_is_no_success_of_a_write(cli, tmp_path):
+    write_rows(tmp_path / "a.csv", "client,op,value,start,end,ok", "1,put,1,1,2,true", "1,put,2,3,4,false")
+    done = cli("check", "a.csv", "--field", "found=ok", cwd=tmp_path)
+    assert done.returncode == 254
+    assert "outcome=ok:false=fail" in done.stderr
