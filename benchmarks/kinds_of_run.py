@@ -17,6 +17,7 @@ from timed_sweep import adopt_orphans, descendants_cpu_s
 
 from splitbrain.harness import cli
 from splitbrain.harness.definition.config import flags
+from splitbrain.harness.run.checks.coverage.gaps import Variety
 from splitbrain.harness.search.subjects import run_task, settings
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare
@@ -55,7 +56,7 @@ def main() -> None:
         took_s = cpu_s() - before_s
         times_s[kind.group] += took_s
         verdicts[result.valid] += 1
-        situations.update(result.exercise.situations if result.exercise else {})
+        situations.update(result.figures[Variety].situations)
         print(
             seed,
             kind.name,

@@ -67,11 +67,12 @@ def measure_seed(seed: int) -> dict[str, float]:
     before = os.times()
     result = run_task(base.Task(prepared, seed, keep=False))
     after = os.times()
-    print(f"seed {seed}: {result.valid}, {result.faults} faults", file=sys.stderr)
+    faults = getattr(result, "totals", result).faults  # the peer is an earlier release
+    print(f"seed {seed}: {result.valid}, {faults} faults", file=sys.stderr)
     return {
         "CPU s of the helpers": sum(after[2:4]) - sum(before[2:4]),
         "CPU s of the harness": sum(after[:2]) - sum(before[:2]),
-        "share of the planned faults": result.faults / len(prepared.plan(seed).faults),
+        "share of the planned faults": faults / len(prepared.plan(seed).faults),
     }
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 
@@ -31,7 +32,7 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as directory:
             plan = plans.draw(Config(), seed)
             cpu_s, wall_s = time.process_time(), time.perf_counter()
-            result = execute(plan, Path(directory), QuietProgress()).results
+            result = execute(plan, resolve(plan.config), Path(directory), QuietProgress()).results
             rows.append(
                 {
                     "seed": seed,

@@ -34,7 +34,7 @@ from splitbrain.harness.search.subjects import base, run_task
 for file in sys.stdin:
     plan = splitbrain.read_plan(file.strip(), allow_code=True)
     result = run_task(base.Task(base.Prepared(plan.config), plan.seed, keep=False, plan=plan))
-    print(f"{result.valid}, {result.answered} answers, {result.faults} faults", flush=True)
+    print(f"{result.valid}, {result.totals.answered} answers, {result.totals.faults} faults", flush=True)
 """
 CHECK = """
 import sys, splitbrain
@@ -47,7 +47,7 @@ config = splitbrain.Config(cluster="virtual", system=sys.argv[1])
 prepared = prepare(Resolved(config, ("cluster", "system")), "campaign", variation="search")
 for name in sys.stdin:
     result = run_task(base.Task(prepared.for_basic_check(name.strip(), 0), 0, keep=False))
-    print(f"{result.valid}, {result.answered} answers, {result.faults} faults", flush=True)
+    print(f"{result.valid}, {result.totals.answered} answers, {result.totals.faults} faults", flush=True)
 """
 BASIC_CHECKS = (
     "no-faults",

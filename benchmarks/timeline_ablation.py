@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.harness.definition import plan as plans
-from splitbrain.harness.run.checks.ddmin import ddmin
+from splitbrain.harness.run.checks.history.ddmin import ddmin
 from splitbrain.harness.run.rerun import rerun
 from splitbrain.harness.store.fault_events import event_id
 from splitbrain.harness.store.results import read_results

@@ -20,6 +20,7 @@ from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.judge.targets import Request, by_target
 from splitbrain.checkers.models import Model, by_key
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.note import Note
 
 #: Longer histories are not checked a second time for the sake of a note.
 RIVAL_LINES_MAX = 50_000
@@ -111,9 +112,10 @@ def notes_on_shared_revision(history: History, model: Model | None) -> list[str]
             key, index = writes.setdefault(op.revision, (keys.get(op.process), op.index))
             if key != keys.get(op.process):
                 return [
-                    (
+                    Note(
                         f"the writes at index {index} and {op.index} have different keys and the same revision "
-                        f"{op.revision}; use --model revision-kv if revisions count the writes of the whole store"
+                        f"{op.revision}; use --model revision-kv if revisions count the writes of the whole store",
+                        code="shared revision",
                     )
                 ]
     return []

@@ -28,7 +28,7 @@ def require_certainty(history: History, unchecked: Sequence[Unchecked], trials: 
     Raises:
         AmbiguousHistoryError: some data is unchecked, or there is an assumption. The message lists them.
     """
-    problems = [part.note() for part in unchecked]
+    problems: list[str] = [part.note() for part in unchecked]
     for assumption in (trial.assumption for trial in trials if not trial.assumption.is_advice):
         remedy = assumption.remedy or remedy_for_unread(assumption.field or "NAME")
         others = "".join(f"; or {alternative.option}" for alternative in assumption.alternatives)

@@ -70,6 +70,7 @@ from splitbrain.checkers.models.validation import (
 )
 from splitbrain.checkers.validity import Valid
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.verdict.words import counted
 
 if TYPE_CHECKING:
@@ -514,10 +515,11 @@ class Check:
             return True
         if not uses_revisions(self.model) and not self.notes:
             where = "" if key is None else f"key {show(key, 40)}: "
-            self.notes.append(
+            text = (
                 f"{where}the revisions contradict each other: {result.why}. Model {self.model.name} "
                 "ignores revisions; use --model revision-register to check them"
             )
+            self.notes.append(Note(text, code="contradictory revisions"))
         return uses_revisions(self.model)
 
     def _by_graph(self, keys: list[Hashable]) -> None:

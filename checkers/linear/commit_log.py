@@ -37,6 +37,7 @@ from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.verdict.words import counted
 
 CHECKER = "linearizable-with-log"
@@ -204,10 +205,11 @@ def check_with_log(
         evidence=(*contradictions, *verdict.evidence),
         notes=(
             *verdict.notes,
-            (
+            Note(
                 "the committed log settles some unknown outcomes: "
                 f"{counted(resolved.left_out, 'operation')} never took effect, and "
-                f"{counted(resolved.bounded, 'operation')} took effect at a known commit time or earlier"
+                f"{counted(resolved.bounded, 'operation')} took effect at a known commit time or earlier",
+                code="settled by the log",
             ),
         ),
     )

@@ -67,6 +67,7 @@ from splitbrain.checkers.transactions.violations import (
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.verdict.words import definitions
 
 if TYPE_CHECKING:
@@ -492,7 +493,10 @@ class _Check:
             )
             if found
             for note in (
-                f"anomalies that were found, but are permitted by {permitted_by}: {_quoted(found)}",
+                Note(
+                    f"anomalies that were found, but are permitted by {permitted_by}: {_quoted(found)}",
+                    code="permitted",
+                ),
                 *(f"definition of {entry}" for entry in definitions(self.checker, found[:3], quote='"')),
             )
         ]

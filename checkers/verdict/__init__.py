@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.validity import Judged, Valid, Validity
 from splitbrain.checkers.verdict.figures import Figure
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.verdict.strength import ReadCounts
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.unchecked import Unchecked
@@ -209,7 +210,7 @@ class Verdict(Judged):
             "warnings",
         ):
             if getattr(self, name):
-                fields[name] = list(getattr(self, name))
+                fields[name] = [str(item) if isinstance(item, Note) else item for item in getattr(self, name)]
         if self.unchecked:
             fields["unchecked"] = [asdict(part) | {"options": list(part.options)} for part in self.unchecked]
         records = {"reads": self.reads, "confirmation": self.confirmation}

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.verdict.words import counted
 
 #: The type of the errors that a recorder writes when it cannot record an operation.
@@ -34,8 +35,11 @@ class Unchecked:
     index: int
     options: tuple[str, ...] = ()
 
-    def note(self) -> str:
+    def note(self) -> Note:
         """Describe what was left out, and how to check or dismiss it."""
+        return Note(self._text(), code=f"unchecked {self.part}")
+
+    def _text(self) -> str:
         if self.part == "atomicity":
             return (
                 f"the keys of {counted(self.count, 'scan')} were checked one by one, so a state that never existed may "

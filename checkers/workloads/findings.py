@@ -15,6 +15,7 @@ from splitbrain.checkers.history import Op, is_transaction
 from splitbrain.checkers.history.calls import Call, hashable, unknown_form
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.verdict.words import counted
 
 EVIDENCE_LINES = 20  # in one verdict
@@ -144,7 +145,10 @@ class Findings:
             anomalies={name: self.counts[name] for name in sorted(self.examples)},
             proof=proof,
             reason=first_message,
-            notes=(*([harmless_note] if harmless_note else []), *notes),
+            notes=(
+                *([Note(harmless_note, code=f"harmless {next(iter(harmless))}")] if harmless else []),
+                *notes,
+            ),
         )
 
     def _verdict_on(self, name: str, checker: str) -> Verdict:

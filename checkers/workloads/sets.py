@@ -37,6 +37,7 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, seconds
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.note import Note
 from splitbrain.checkers.workloads.findings import (
     Findings,
     elements_read,
@@ -189,13 +190,17 @@ def _check_all_reads(
         stable_ms += state.stable_ms
         lost_ms += state.lost_ms
     return [
-        f"{measure}, in ms: " + "  ".join(f"p{q} {_quantile(latencies, q):.1f}" for q in (50, 95, 100))
+        Note(f"{measure}, in ms: {_quantiles(latencies)}", code=measure)
         for measure, latencies in (
             ("time until an added element was visible to all reads", stable_ms),
             ("time from adding a lost element until the last read without it", lost_ms),
         )
         if any(latencies) and timed
     ]
+
+
+def _quantiles(latencies: list[float]) -> str:
+    return "  ".join(f"p{q} {_quantile(latencies, q):.1f}" for q in (50, 95, 100))
 
 
 def _removes(calls: Sequence[Call]) -> bool:

@@ -36,11 +36,15 @@ from splitbrain.harness.definition.drivers.options import sets_attribute
 from splitbrain.harness.definition.drivers.wiretap import can_listen_on
 from splitbrain.harness.definition.plan.model import profile_in
 from splitbrain.harness.definition.plan.operations import PlannedOp
+from splitbrain.harness.run.checks.adapters.hints import EVENTUAL_HINT
 from splitbrain.harness.run.checks.design import has_fixed_primary, undeclared_shards
-from splitbrain.harness.run.checks.hints import EVENTUAL_HINT
-from splitbrain.harness.run.checks.participation import check_participation, obstacle_to_evidence
-from splitbrain.harness.run.node_evidence import NodeEvidence, Writer, on_other_keys
-from splitbrain.harness.run.replication_probe import Send
+from splitbrain.harness.run.checks.nodes.participation import (
+    check_participation,
+    obstacle_to_evidence,
+    unproven_replicas,
+)
+from splitbrain.harness.run.probes.node_evidence import NodeEvidence, Writer, on_other_keys
+from splitbrain.harness.run.probes.replication_probe import Send
 from splitbrain.harness.store.facts import SilentNode
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -482,7 +486,7 @@ class Verifier:
         why = "; ".join(check.lines)
         if check.valid != "valid":
             return Finding(what, "unknown", why)
-        if obstacle := obstacle_to_evidence(self._silent):
+        if obstacle := obstacle_to_evidence(unproven_replicas(self._silent)):
             why += f"; the replication is untested: {obstacle}"
         if rejects_login and not self._cluster.machines.service.has_leader:
             remedy = "`connect` fails there; fix that, or for a standby raise `Refused` or define `leads`"

@@ -32,6 +32,7 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.config.resolve import resolve_object
 from splitbrain.harness.definition.drivers.contract import OPERATIONS
+from splitbrain.harness.definition.plan import components
 from splitbrain.harness.errors import Interrupted, SetupError
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
@@ -40,6 +41,7 @@ from splitbrain.harness.search.subjects.cluster import summarize
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
 from splitbrain.harness.search.sweep import pool
 from splitbrain.harness.search.sweep.loop import Campaign
+from splitbrain.harness.store.check_kinds import check_kind
 
 Log = Callable[[str], object]  # takes a line of progress
 
@@ -114,14 +116,14 @@ def measure(
     else:
         config = msgspec.structs.replace(base, workload=workload, bug=None if bug == NONE else bug)
         prepared = Prepared(config, purpose="draft")
-    workload_checks = {"linearizable", *(short(call.name) for call in _checker_calls(prepared.config))}
+    checkers = {short(call.name) for call in _checker_calls(prepared.config)}
     campaign = Campaign(Task(prepared, 0))
     for result in campaign.run(range(seeds), work=lambda task: _run(task, log)):
         log(
-            f"  {Path(workload).name} {Path(bug).name} seed {result.seed}: {result.answered} of {result.ops} "
-            f"operations ok, {result.wall_seconds:.0f} s"
+            f"  {Path(workload).name} {Path(bug).name} seed {result.seed}: {result.totals.answered} of "
+            f"{result.totals.ops} operations ok, {result.wall_seconds:.0f} s"
         )
-        if workload_checks.intersection(result.broken):  # `broken` names the checks that failed
+        if any(name in checkers or check_kind(name).has_model for name in result.broken):
             earlier_seeds = result.seed  # they start at 0
             not_valid = earlier_seeds - campaign.tally.by_verdict["valid"]
             return Cell(workload, bug, result.seed, result.seed + 1, not_valid, of_system)
@@ -145,7 +147,8 @@ def _run(task: Task, log: Log) -> Result:
     for is_last_attempt in (False, True):
         try:
             with tempfile.TemporaryDirectory() as directory:
-                execution = execute(task.draw(), Path(directory), QuietProgress())
+                plan = task.draw()
+                execution = execute(plan, components.resolve(plan.config), Path(directory), QuietProgress())
         except SetupError as error:
             if is_last_attempt:
                 raise

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from splitbrain.checkers.interpret.files import read_history
 from splitbrain.harness.report import plot
-from splitbrain.harness.run.checks.effect import spans_of
+from splitbrain.harness.run.checks.spans import spans_of
 from splitbrain.harness.store import files
 from splitbrain.harness.store.results import read_results
 

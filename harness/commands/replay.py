@@ -54,7 +54,7 @@ from splitbrain.harness.search.reproduce.original import Original
 from splitbrain.harness.search.reproduce.replay import Replay, forms_of
 from splitbrain.harness.search.subjects import subject_of
 from splitbrain.harness.search.subjects.base import Subject
-from splitbrain.harness.search.subjects.cluster import ClusterSubject, summarize
+from splitbrain.harness.search.subjects.cluster import ClusterSubject
 from splitbrain.harness.search.sweep import pool
 from splitbrain.harness.search.sweep.sharing import Sharing
 from splitbrain.harness.store import files, moments, version
@@ -238,7 +238,7 @@ def _replay(replay: Replay, source: Path, args: argparse.Namespace, console: Con
     if replay.is_run and not is_same_version:
         notes.append(_other_version(recorded_version))
     if saved is not None:
-        server_version = summarize(execution).server_version
+        server_version = execution.results.facts.server_version
         is_news = saved.failure.commit or server_version != saved.failure.server_version
         if is_news and (versions := saved.failure.versions(server_version)):
             notes.append(versions)

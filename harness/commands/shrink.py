@@ -27,7 +27,7 @@ from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import addresses, durations, flags
 from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.config.table import SETTINGS
-from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan import Plan, components
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError
 from splitbrain.harness.report import summary
 from splitbrain.harness.report.artifacts import present_shrunk
@@ -198,10 +198,12 @@ def _stored(reduction: Reduction, directory: Path) -> Iterator[Execution]:
         with kept(reduction.execution.run_dir):
             yield reduction.execution
         return
-    config = reduction.plan.config
-    run = execute if config.subject_kind.has_system else subject_of(config).execute
-    with new_run(directory, reduction.plan) as run_dir:
-        yield run(reduction.plan, run_dir, QuietProgress())
+    plan = reduction.plan
+    with new_run(directory, plan) as run_dir:
+        if plan.config.subject_kind.has_system:
+            yield execute(plan, components.resolve(plan.config), run_dir, QuietProgress())
+        else:
+            yield subject_of(plan.config).execute(plan, run_dir, QuietProgress())
 
 
 def _why_not_shown(reduction: Reduction | None) -> str:

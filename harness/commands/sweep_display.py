@@ -20,8 +20,10 @@ from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.rows import Line, Row
+from splitbrain.harness.run.checks.progress.liveness import Recovered
 from splitbrain.harness.run.checks.signature import Signature, describe
 from splitbrain.harness.search.subjects.base import Result
+from splitbrain.harness.search.sweep import summary
 from splitbrain.harness.search.sweep.tally import Group, Tally
 from splitbrain.harness.store import files
 from splitbrain.harness.store.results import find_results
@@ -82,7 +84,7 @@ class SweepDisplay:
         for number, group in enumerate(groups[:GROUPS_SHOWN]):
             console.show("", *self._group_lines(group, has_timeline=number < TIMELINES_SHOWN))
             console.show_rows(*self._group_rows(group))
-        rest = [one_line(reason) for reason in self.tally.summary().unknowns()]
+        rest = [one_line(reason) for reason in summary.unknowns(self.tally)]
         if len(groups) > GROUPS_SHOWN:
             rest.insert(
                 0, f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
@@ -94,8 +96,8 @@ class SweepDisplay:
 
     def rows(self) -> list[Line]:
         """Return what the sweep has tested, and what weakens it."""
-        summary = self.tally.summary().rows(is_verbose=self._is_verbose)
-        rows: list[Line] = [line if isinstance(line, Row) else one_line(line) for line in summary]
+        lines = summary.rows(self.tally, is_verbose=self._is_verbose)
+        rows: list[Line] = [line if isinstance(line, Row) else one_line(line) for line in lines]
         for entry, runs in self.accepted_runs.items():
             rows.append(one_line(f"accepted in {counted(runs, 'run')}: {entry}"))
         if self.cut_short:
@@ -166,12 +168,12 @@ class SweepDisplay:
     def to_json(self) -> dict[str, Any]:
         """Return the summary for `--json`."""
         tally = self.tally
-        return tally.summary().to_json() | {
+        return summary.to_json(tally) | {
             "seeds": tally.seeds,
             "invalid": tally.count("invalid"),
             "unknown": tally.count("unknown"),
-            "sim_seconds": round(tally.sim_seconds, 3),
-            "recovered_ms_max": tally.recovered_ms_max,
+            "sim_seconds": round(tally.totals.sim_seconds, 3),
+            "recovered_ms_max": tally.figures[Recovered].recovered_ms,
             "groups": [
                 {
                     "signature": group.first.signature,
@@ -209,10 +211,10 @@ class SweepDisplay:
     def _statistics(self) -> list[str]:
         tally = self.tally
         lines = [
-            f"in all seeds: {counted(tally.faults, 'fault')} injected, {counted(tally.ops, 'operation')}"
+            f"in all seeds: {counted(tally.totals.faults, 'fault')} injected, {counted(tally.totals.ops, 'operation')}"
         ]
-        if tally.recovered_ms_max is not None:
-            lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")
+        if (recovered_ms := tally.figures[Recovered].recovered_ms) is not None:
+            lines.append(f"slowest recovery after healing: {recovered_ms / 1000:.2f} s")
         return lines
 
     def _time_left(self) -> str:

@@ -58,9 +58,8 @@ from splitbrain.harness.errors import (
 )
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.rows import Line, Row
-from splitbrain.harness.run.checks import gaps, reach
-from splitbrain.harness.run.checks.exercise import Exercise
-from splitbrain.harness.run.settling import declared_settle_s
+from splitbrain.harness.run.checks.coverage import gaps, reach
+from splitbrain.harness.run.probes.settling import declared_settle_s
 from splitbrain.harness.search.subjects.prepare import prepare
 from splitbrain.harness.store import files, store
 
@@ -391,7 +390,7 @@ def _untested(
         off.pop(PAYLOADS, None)
     if len(served) < 2 or "workload" in suite.explicit:  # a sweep draws no workloads if it is given one
         off.pop(WORKLOADS, None)
-    return reach.untested_lines(gaps.gaps_of(Exercise(obstacles=off), is_campaign=True), "--verbose")
+    return reach.untested_lines(gaps.gaps_of(gaps.Coverage(obstacles=off), is_campaign=True), "--verbose")
 
 
 def _print_capabilities(capabilities: list[Capability], console: Console) -> None:

@@ -25,7 +25,7 @@ from splitbrain.harness.report.axes import (
     bands_of,
     label,
 )
-from splitbrain.harness.run.checks.effect import Span
+from splitbrain.harness.run.checks.spans import Span
 from splitbrain.harness.store import files, links
 from splitbrain.harness.store.results import Results, StoredFault
 from splitbrain.nemesis.excuses import NEVER_NS

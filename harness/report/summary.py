@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted, meaning
 from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.rows import Line, Row, notes_last
-from splitbrain.harness.run.checks import exercise, gaps, judge, reach, report, used_excuses
+from splitbrain.harness.run.checks import judge, report
 from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.coverage import gaps, reach, used_excuses
+from splitbrain.harness.run.checks.coverage.gaps import Variety
+from splitbrain.harness.run.checks.coverage.remarks import Remarks
+from splitbrain.harness.run.checks.figures import AllFigures
+from splitbrain.harness.run.checks.progress.liveness import Interruptions
 from splitbrain.harness.run.checks.signature import Signature, by_relevance, describe
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.store import files
@@ -44,7 +47,7 @@ def full(execution: Execution) -> list[str]:
     checks = sorted(execution.checks, key=lambda check: check.valid != "invalid")
     return [
         *(line for check in checks for line in report.lines_in_run(check, results.verdict)),
-        *report.coverage(results, execution.checks),
+        *report.coverage_lines(results, execution.coverage),
     ]
 
 
@@ -84,9 +87,7 @@ def _remarks(execution: Execution, deciding: Check) -> list[str]:
             lines = check.brief or _lines(check)
             remarks += [f"also: {line}" for line in lines[:1]]
 
-    hints = list(deciding.hints[:1])
-    if figures := exercise.of_checks(execution.checks):
-        hints += figures.hints
+    hints = (*deciding.hints[:1], *execution.coverage.figures[Remarks].hints)
     remarks += [f"note: {hint}" for hint in hints]
 
     for check in execution.checks:
@@ -134,8 +135,8 @@ def rows(execution: Execution, *, is_verbose: bool) -> list[Line]:
             notes += report.check_lines(check)
     if results.verdict == "valid":
         lines += [*used_excuses.rows(results.excuses), *_coverage(execution)]
-    elif figures := exercise.of_checks(execution.checks):
-        notes += figures.busy_machine_notes()
+    else:
+        notes += execution.coverage.figures[Remarks].busy_machine_notes()
     lines += [*notes, *report.node_clock_lines(facts), *remarks]
     return notes_last(lines)
 
@@ -154,14 +155,7 @@ def _operations(execution: Execution) -> str:
 
 
 def _coverage(execution: Execution) -> list[Line]:
-    figures = exercise.of_checks(execution.checks)
-    if figures is None:
-        return []
-    outage, stall = figures.longest_outage, figures.longest_stall
-    without_seeds = replace(
-        figures,
-        longest_outage=outage and replace(outage, seed=None),
-        longest_stall=stall and replace(stall, seed=None),
-    )
-    listed = gaps.gaps_of(figures, is_campaign=False) if figures.profile else []
+    figures = execution.coverage.figures
+    without_seeds = AllFigures(*figures, figures[Interruptions].labelled(seed=None))
+    listed = gaps.gaps_of(execution.coverage, is_campaign=False) if figures[Variety].profile else []
     return [*judge.pass_lines(without_seeds), *reach.untested_lines(listed, files.REPORT)]

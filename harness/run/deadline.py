@@ -25,12 +25,12 @@ from msgspec.structs import replace
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import resolve
-from splitbrain.harness.run import settling
 from splitbrain.harness.run.checks.base import merged
-from splitbrain.harness.run.checks.budget import may_end_load
-from splitbrain.harness.run.checks.workload import check_workload
+from splitbrain.harness.run.checks.coverage.budget import may_end_load
+from splitbrain.harness.run.checks.history.workload import check_workload
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.faults.injector import Injector
+from splitbrain.harness.run.probes import settling
 from splitbrain.harness.run.work_limit import POLL_S
 
 OVERTIME_S = 15.0  # for the final phase, after the deadline

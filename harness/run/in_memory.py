@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from splitbrain.checkers.linear.online import Online
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.plan import Plan
@@ -13,7 +12,8 @@ from splitbrain.harness.definition.plan.components import Components, resolve
 from splitbrain.harness.process.interrupts import interrupted_after
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.judge import check_run
+from splitbrain.harness.run.checks.history import online
+from splitbrain.harness.run.checks.judge import Judgement, check_run
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.sim.kernel.gc_control import collector_paused
 from splitbrain.harness.store.facts import RunRecord
@@ -29,8 +29,11 @@ class MemoryRun:
     recorder: MemoryRecorder
     record: RunRecord
 
-    def checks(self) -> tuple[Check, ...]:
+    def judge(self) -> Judgement:
         return check_run(self.recorder.ops, self.components, self.recorder, self.record)
+
+    def checks(self) -> Sequence[Check]:
+        return self.judge().checks
 
 
 # The garbage collector is paused before the cluster is created. All objects of the run then stay in the youngest
@@ -41,7 +44,7 @@ def run_in_memory(
     *,
     prepare: Callable[[Cluster], None] | None = None,
     cpu_limit_s: float | None = None,
-    online: Online | None = None,
+    checks_online: bool = False,
 ) -> MemoryRun:
     """Run a plan in the simulator.
 
@@ -49,13 +52,13 @@ def run_in_memory(
         plan: what to run.
         prepare: called with the cluster before it starts, to attach observers.
         cpu_limit_s: CPU time after which the run is interrupted.
-        online: checks the history while it is recorded, and ends the run at the first violation.
+        checks_online: with the setting `online`, check the history while it is recorded.
     """
     components = resolve(plan.config)
     cluster = make_cluster(plan, components.system)
     if prepare is not None:
         prepare(cluster)
-    recorder = MemoryRecorder(cluster.now_ns, online)
+    recorder = MemoryRecorder(cluster.now_ns, online.checker_for(plan, components) if checks_online else None)
     with interrupted_after(cpu_limit_s, cluster.interrupt):
         record = runner.run(plan, cluster, components, recorder, QuietProgress())
     return MemoryRun(components, cluster, recorder, record)

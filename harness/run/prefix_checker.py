@@ -22,7 +22,7 @@ from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.checkers.linear import scans
 from splitbrain.checkers.models import Register, model_by_name
-from splitbrain.harness.run.checks.linearizable import judge_run
+from splitbrain.harness.run.checks.history.linearizable import judge_run
 
 INTERVAL_S = 0.5
 PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it

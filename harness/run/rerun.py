@@ -9,6 +9,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import Progress, QuietProgress
 from splitbrain.harness.store import store
@@ -40,13 +41,17 @@ def rerun(plan: Plan, directory: Path | None = None, run: Execute | None = None)
         run_dir = store.create(directory or Path(stack.enter_context(scratch.temporary("rerun"))), plan)
         attempt = None
         try:
-            attempt = Attempt((run or execute)(plan, run_dir, QuietProgress()))
+            attempt = Attempt((run or _execute)(plan, run_dir, QuietProgress()))
             if attempt.execution.results.interrupted:
                 raise KeyboardInterrupt
             yield attempt
         finally:
             if attempt is None or not attempt.is_kept:
                 store.discard(run_dir)
+
+
+def _execute(plan: Plan, run_dir: Path, progress: Progress) -> Execution:
+    return execute(plan, resolve(plan.config), run_dir, progress)
 
 
 def stored_rerun(plan: Plan, directory: Path, run: Execute | None = None) -> Execution:

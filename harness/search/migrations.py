@@ -9,6 +9,8 @@
     0.9.0    `fit`
     0.11.0                              the circumstances that its plan and its timeline show
 
+Up to 0.13.0, each result of a sweep explained what its run had not tested. Today it only counts that.
+
 In a record of version 1, the signature named only the check, and one passing run made the failure fixed.
 
 Both store a digest of the tested code: the server, and the *adapter*, the user's class that drives it. Up to 0.10.0,
@@ -29,18 +31,18 @@ import functools
 import re
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.choices import Fit
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.definition.config.obstacles import Cause, Obstacle, setting
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.plan.model import profile_of
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.checks.migrations import signature_of
+from splitbrain.harness.search.subjects import result_json
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.search.subjects.code_version import PlanCode
 from splitbrain.harness.store.circumstance import Circumstance
@@ -53,52 +55,13 @@ def fit_of(config: Config) -> Fit:
     return Fit(limits={"rate_hz": config.rate_hz} if is_lowered else {})
 
 
-class _TextObstacles(msgspec.Struct):
-    """The fields of `Exercise` that came before `obstacles`, `skipped` and `narrowing`."""
-
-    gaps: dict[str, str] = {}
-    causes: dict[str, Cause] = {}
-    left_out: dict[str, str] = {}
-    left_out_causes: dict[str, Cause] = {}
-    narrowed_by: str = ""
-
-    def added_to(self, exercise: Exercise) -> Exercise:
-        if exercise.obstacles or exercise.skipped or exercise.narrowing:
-            return exercise
-        causes = self.left_out_causes | {"too few seeds ran": Cause.SEEDS}
-        return replace(
-            exercise,
-            obstacles={
-                key: Obstacle(self.causes.get(key, Cause.SETTING), remedy=text)
-                for key, text in self.gaps.items()
-            },
-            skipped={
-                kind: Obstacle(causes.get(text, Cause.ADAPTER), text) for kind, text in self.left_out.items()
-            },
-            narrowing=setting(self.narrowed_by, "change that") if self.narrowed_by else None,
-        )
-
-
-class _EarlierResult(msgspec.Struct):
-    exercise: _TextObstacles | None = None
-
-
-class _EarlierHeader(msgspec.Struct):
-    basic_checks: tuple[msgspec.Raw, ...] = ()
-
-
-def basic_checks_in(header: bytes) -> tuple[Result, ...]:
-    """Decode the results in the header of a sweep."""
-    return tuple(map(_decoded_result, msgspec.json.decode(header, type=_EarlierHeader).basic_checks))
-
-
-def sweep_result(line: bytes, system: str) -> Result:
+def sweep_result(line: dict[str, Any], system: str) -> Result:
     """Decode a line of a sweep's results, with today's failure signature, so that one bug stays one group.
 
     A current signature ends with the system's name in parentheses. An old one is recomputed from its stored run if
     possible, and otherwise only gets that suffix.
     """
-    result = _decoded_result(line)
+    result = result_json.from_json(_with_counts(line))
     suffix = f" ({short(system)})"
     if result.signature in ("", DISAGREEMENT) or result.signature.endswith(suffix):
         return result
@@ -108,12 +71,26 @@ def sweep_result(line: bytes, system: str) -> Result:
     return replace(result, signature=result.signature + suffix)
 
 
-def _decoded_result(document: bytes | msgspec.Raw) -> Result:
-    result = msgspec.json.decode(document, type=Result)
-    earlier = msgspec.json.decode(document, type=_EarlierResult).exercise
-    if result.exercise is None or earlier is None:
-        return result
-    return replace(result, exercise=earlier.added_to(result.exercise))
+class _EarlierFigures(msgspec.Struct):
+    profile: str = ""
+    obstacles: dict[str, Any] = {}
+    gaps: dict[str, str] = {}  # before `obstacles`
+    caveats: list[str] = []
+    isolated_errors: dict[str, Any] = {}
+    workloads: dict[str, int] = {}
+
+
+def _with_counts(line: dict[str, Any]) -> dict[str, Any]:
+    """Add the figures that the result of an earlier release lacks."""
+    earlier = msgspec.convert(line.get("exercise") or {}, _EarlierFigures)
+    counts: dict[str, Any] = {"notes": {text: text for text in earlier.caveats}}
+    if earlier.profile and "real_runs" not in line:
+        counts |= {"real_runs": 1, "untested": dict.fromkeys(earlier.obstacles | earlier.gaps, 1)}
+        for workload in filter(earlier.workloads.get, earlier.workloads):
+            counts["workload_by_f"] = dict.fromkeys(earlier.isolated_errors, workload)
+    if line.get("valid") != "valid":
+        line = line | {"warnings": None}
+    return counts | line
 
 
 def circumstances_in(story: str) -> set[Circumstance]:

@@ -5,9 +5,6 @@
 >>> check_kind("recovery").cuts_run_short
 True
 
-The *history* is the clients' operations. The *final reads* end it, after all faults are healed. A *basic check* is a
-run with fixed faults that tests one rule, such as that a killed node comes back.
-
 The rows are plain data, so that a list of stored runs loads quickly. What a check does is in
 `harness.run.checks.judge`.
 """
@@ -22,44 +19,73 @@ CALIBRATION = (
 
 
 class CheckKind(NamedTuple):
-    """The wording and the traits of one check.
+    """The wording and the traits of one check."""
 
-    Attributes:
-        title: its heading on the HTML page of a run.
-        rule: what it requires, as one sentence. The page, the timeline and report.txt all quote it.
-        outcome: how its failure is described, in place of "NAME check failed".
-        echoes: the checks that report its bug a second time. For example, a node that logs a panic also exits.
-        is_inside_nodes: its failure lies in the state of the nodes, and no operation need be wrong. So a timeline
-            marks no operation, and the search for a smaller failing run does not drop the final reads.
-        cuts_run_short: its failure ends the test or takes a part of the system out of service, so other checks may
-            lack a verdict.
-        is_about_recovery: its failure can mean that the system did not recover. So if it fails in a basic check about
-            recovery, the report quotes the rule of that basic check.
-        has_own_rule: its failure, such as a panic, has nothing to do with the rule of any basic check. So if it fails
-            in a basic check, the report does not quote the rule of that basic check.
-        needs_more_than_history: the history alone does not show its failure. When bugs are planted on purpose to test
-            the harness, those that only such a check finds are counted separately.
-        needs_no_clients: its pass means something even if no operation succeeded.
-        is_coverage: it asks whether the run tested enough, and so is waived if the run stopped at a violation.
-        notes_causes: the notes of its pass may explain the failure of another check, and are shown beside that.
-        shows_no_bug: it is at worst unknown, so the simulator's shrinker saves the time for it.
-    """
-
+    #: Its heading on the HTML page of a run.
     title: str = ""
+    #: What it requires, as one sentence. The page, the timeline and report.txt all quote it.
     rule: str = ""
+    #: How its failure is described, in place of "NAME check failed".
     outcome: str = ""
+    #: A pattern for anomalies that a description leaves out, and the words in their place.
+    rewording: tuple[str, str] | None = None
+
+    # -- what it looks at
+
+    #: The history, by the workload's model. It tells which node gave a wrong answer.
+    has_model: bool = False
+    #: Its failure is explained by the definition of linearizability.
+    is_linearizability: bool = False
+    checks_revisions: bool = False
+    compares_final_reads: bool = False
+    #: Its anomalies are the names of invariants.
+    names_invariants: bool = False
+    #: The cluster after the last heal, so the damage may be far older than its failure.
+    follows_healing: bool = False
+    #: Whether the run went as planned. It reports the crashes.
+    watches_completion: bool = False
+    #: A run has it only if its deadline has ended it; or only if a poll has stopped its load.
+    marks_deadline: bool = False
+    marks_early_stop: bool = False
+    #: Its rule means nothing for a system without a leader.
+    is_about_leader: bool = False
+    #: It compares runs, so no single run shows its result.
+    needs_several_runs: bool = False
+
+    # -- its failure
+
+    #: The checks that report its bug a second time. For example, a node that logs a panic also exits.
     echoes: tuple[str, ...] = ()
+    #: It lies in the state of the nodes. So a timeline marks no operation, and shrinking keeps the final reads.
     is_inside_nodes: bool = False
+    #: It proves that replicas have diverged.
+    shows_divergence: bool = False
+    #: It ends the test or takes a part of the system out of service, so other checks may lack a verdict.
     cuts_run_short: bool = False
+    #: It can mean that the system did not recover. So the report quotes the rule of a basic check about recovery.
     is_about_recovery: bool = False
+    #: It has nothing to do with the rule of any basic check, as a panic has not. So the report quotes none.
     has_own_rule: bool = False
+    #: The history alone does not show it. Seeded bugs that only such a check finds are counted separately.
     needs_more_than_history: bool = False
-    needs_no_clients: bool = False
-    is_coverage: bool = False
-    notes_causes: bool = False
+
+    # -- its other results
+
+    #: It is at worst unknown, so the simulator's shrinker saves the time for it.
     shows_no_bug: bool = False
+    #: It asks whether the run tested enough, and so is waived if the run stopped at a violation.
+    is_coverage: bool = False
+    #: If it is unknown, too few operations succeeded. A campaign allows that in half of its seeds.
+    makes_run_thin: bool = False
+    #: It says why a kind of operation never succeeded, where other checks only lack input. No bug excuses that.
+    explains_no_success: bool = False
+    #: Its pass means something even if no operation succeeded.
+    needs_no_clients: bool = False
+    #: The notes of its pass may explain the failure of another check, and are shown beside that.
+    notes_causes: bool = False
 
 
+DIFFERENT_REPLICAS = " (holds another state|hold other states) than "
 _LINEARIZABILITY = "Each operation must take effect at one point between its invocation and its completion."
 
 KINDS = {
@@ -70,13 +96,18 @@ KINDS = {
         rule=_LINEARIZABILITY,
         outcome="not linearizable",
         echoes=("online", "linearizable-with-log", "revisions"),
+        has_model=True,
+        is_linearizability=True,
     ),
     "linearizable-with-log": CheckKind(
-        title="Linearizability, given the system's committed log", rule=_LINEARIZABILITY
+        title="Linearizability, given the system's committed log",
+        rule=_LINEARIZABILITY,
+        is_linearizability=True,
     ),
     "online": CheckKind(title="Online check", rule=_LINEARIZABILITY, cuts_run_short=True),
     "revisions": CheckKind(
         rule="Each change must get a unique revision, higher than those of earlier changes.",
+        checks_revisions=True,
     ),
     "workload": CheckKind(
         title="Checks of the workload", rule="The history must pass the workload's checks."
@@ -93,6 +124,7 @@ KINDS = {
         rule="Once the system is quiet, all nodes must return the same data.",
         is_inside_nodes=True,
         is_about_recovery=True,
+        compares_final_reads=True,
     ),
     "invariants": CheckKind(
         title="Protocol invariants",
@@ -102,12 +134,16 @@ KINDS = {
         has_own_rule=True,
         needs_more_than_history=True,
         needs_no_clients=True,
+        names_invariants=True,
+        shows_divergence=True,
     ),
     "replicas": CheckKind(
         title="Replica consistency",
         rule="Nodes at the same position of the system's history must hold the same data, and none may stay behind.",
         is_inside_nodes=True,
         is_about_recovery=True,
+        shows_divergence=True,
+        rewording=(DIFFERENT_REPLICAS, "nodes hold different data at the same position"),
     ),
     "logs": CheckKind(
         title="Panics in the logs",
@@ -123,6 +159,7 @@ KINDS = {
         is_inside_nodes=True,
         cuts_run_short=True,
         is_about_recovery=True,
+        follows_healing=True,
     ),
     "decoding": CheckKind(
         title="Decodable responses",
@@ -146,6 +183,7 @@ KINDS = {
         cuts_run_short=True,
         is_about_recovery=True,
         needs_more_than_history=True,
+        rewording=("^no progress", "a healthy majority made no progress"),
     ),
     "property": CheckKind(
         title="Properties",
@@ -160,6 +198,7 @@ KINDS = {
         cuts_run_short=True,
         has_own_rule=True,
         needs_no_clients=True,
+        watches_completion=True,
     ),
     # This is `harness.store.failure.CRASH`. A result lists it among its broken checks if `harness` has found a crash.
     "a node died": CheckKind(cuts_run_short=True, needs_more_than_history=True),
@@ -168,18 +207,22 @@ KINDS = {
         title="Successful operations of each kind",
         rule="Every kind of operation must succeed at least once.",
         shows_no_bug=True,
+        makes_run_thin=True,
+        explains_no_success=True,
     ),
     "availability": CheckKind(
         title="Availability",
         rule="Outages must not take up most of the run.",
         is_coverage=True,
         shows_no_bug=True,
+        makes_run_thin=True,
     ),
     "exercised": CheckKind(
         title="Failover after faults on the leader",
         rule="If faults hit the leader, another node must take over at least once.",
         is_coverage=True,
         shows_no_bug=True,
+        is_about_leader=True,
     ),
     "faults": CheckKind(
         title="Effect of the faults",
@@ -198,16 +241,21 @@ KINDS = {
         title="Unsynced data", rule="The disk backend must see how the nodes sync.", notes_causes=True
     ),
     "budget": CheckKind(
-        title="End of the budget", rule="A run that the budget has ended must have tested enough by then."
+        title="End of the budget",
+        rule="A run that the budget has ended must have tested enough by then.",
+        marks_deadline=True,
     ),
     "stopped": CheckKind(
-        title="Early stop", rule="A final check must confirm the violation at which the load was stopped."
+        title="Early stop",
+        rule="A final check must confirm the violation at which the load was stopped.",
+        marks_early_stop=True,
     ),
     "settling": CheckKind(
         title="Wait for delayed effects",
         rule="Delayed effects must be over before the final reads.",
         notes_causes=True,
     ),
+    "figures": CheckKind(title="Figures of the run", rule="All that the run has tested must be counted."),
     CALIBRATION: CheckKind(
         title="Measurement of failover and restart",
         rule="The cluster must serve again after each fault that measures its recovery.",
@@ -224,12 +272,16 @@ KINDS = {
         rule="A node must not raise an exception, unless a fault explains that.",
         cuts_run_short=True,
     ),
-    "determinism": CheckKind(title="Determinism", rule="Two runs of one seed must be the same."),
+    "determinism": CheckKind(
+        title="Determinism", rule="Two runs of one seed must be the same.", needs_several_runs=True
+    ),
     "isolation": CheckKind(
         title="Isolation of the nodes", rule="Nodes must not share state that separate processes would not."
     ),
     "search": CheckKind(
-        title="Search of event orders", rule="The search must try all orders of events that were requested."
+        title="Search of event orders",
+        rule="The search must try all orders of events that were requested.",
+        needs_several_runs=True,
     ),
 }
 _DEFAULT = CheckKind()

@@ -1,6 +1,6 @@
 """`CpuSample`: how long the processes of a run on real time used a CPU, and how long they waited for one.
 
-`harness.clusters.real.cpu_sampler` takes the samples, and `harness.run.checks.starvation` judges them.
+`harness.clusters.real.cpu_sampler` takes the samples, and `harness.run.checks.progress.starvation` judges them.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ class Reason(enum.IntEnum):
     FAULTS_OVER = enum.auto()  # the last fault is over, and `Config.stop_after_faults` is set
     DEADLINE = enum.auto()  # the time budget of a sweep or a nightly run is used up
     ONLINE_CHECK = enum.auto()  # the checker of `--online` has found a violation
-    NO_SUCCESS = enum.auto()  # operations have only failed from the start; see `harness.run.opening`
+    NO_SUCCESS = enum.auto()  # operations have only failed from the start; see `harness.run.probes.opening`
     VIOLATION = enum.auto()  # a periodic check during the load has found a violation
     # The reasons above end only the load. Those below also interrupt what the cluster is doing.
     INTERRUPT = enum.auto()  # such as Ctrl-C

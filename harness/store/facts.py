@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.harness.definition.config.system_profiles import SystemProfile
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.cluster_facts import Facts
 from splitbrain.harness.store.cpu_usage import CpuSample
-from splitbrain.harness.store.ending import STOP_CHECK, Ending, Reason
+from splitbrain.harness.store.ending import Ending, Reason
 from splitbrain.nemesis import excuses
 from splitbrain.nemesis.discards import Discard
 from splitbrain.nemesis.excuses import NEVER_NS, Excuse, Grant
@@ -137,7 +138,7 @@ class LogMatch(NamedTuple):
 
 
 class FollowerWait(NamedTuple):
-    """How long writes wait for a silent follower (`harness.run.silent_follower`), and whether reads wait too."""
+    """How long writes wait for a silent follower (`harness.run.probes.silent_follower`), and whether reads wait too."""
 
     seconds: float = 0.0
     blocks_reads: bool = False
@@ -395,9 +396,13 @@ class RunRecord:
         return self.ended_by(Reason.INTERRUPT)
 
     @property
+    def injected_count(self) -> int:
+        return sum(fault.started_ns is not None for fault in self.faults)
+
+    @property
     def early_stop(self) -> Ending | None:
         """The ending, if a poll has found that the run cannot pass."""
-        return self.ending if self.ending and self.ending.rule.check == STOP_CHECK else None
+        return self.ending if self.ending and check_kind(self.ending.rule.check).marks_early_stop else None
 
     @property
     def facts(self) -> Facts:

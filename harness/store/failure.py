@@ -12,7 +12,7 @@ from typing import Any
 
 from splitbrain.checkers.verdict.words import without_phase
 from splitbrain.harness.definition.config.own_code import short
-from splitbrain.harness.store.check_kinds import check_kind
+from splitbrain.harness.store.check_kinds import DIFFERENT_REPLICAS, check_kind
 from splitbrain.harness.store.former_anomalies import is_former_name, is_unnamed_signal
 
 #: Values of `Failure.what` other than the names of models and checkers. `INVARIANT` is a prefix of an invariant's name.
@@ -21,7 +21,7 @@ STALL = "stall"  # a lack of progress outside the phase of `--liveness`
 #: The anomaly of a violation of a model that could not be classified.
 UNCLASSIFIED = "not linearizable"
 #: The anomaly of replicas that differ. Its wording depends on how many nodes are on each side.
-DIFFERENT_REPLICAS = re.compile(" (holds another state|hold other states) than ")
+_DIFFERENT_REPLICAS = re.compile(DIFFERENT_REPLICAS)
 ANOMALY_CHARS = 160
 #: A word of a message, which may be the name of a node or a key.
 WORD = re.compile(r"[^\W_]+")
@@ -126,6 +126,6 @@ def names_anomaly(saved: str, anomaly: str) -> bool:
     """
     if saved in (anomaly, without_phase(anomaly)):
         return True
-    if DIFFERENT_REPLICAS.search(saved) and DIFFERENT_REPLICAS.search(anomaly):
+    if _DIFFERENT_REPLICAS.search(saved) and _DIFFERENT_REPLICAS.search(anomaly):
         return True
     return is_former_name(saved, anomaly, is_cut=len(anomaly) == ANOMALY_CHARS)

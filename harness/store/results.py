@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from splitbrain.harness.definition.plan import Plan
 
 _FILE_BYTES_MAX = 1 << 30
+#: Where the JSON of a run, among its checks, and that of a campaign have the figures.
+FIGURES_KEY = "exercised"
 SUMMARY_FIELDS = (
     "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
     "signature", "code",
@@ -171,7 +173,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
         details: the field `checks`, with all figures of each check.
         wrong_s: the time of the earliest failure; None if there is none.
         failures: the failures of all checks; the first is the one that the signature names.
-        reach: on real servers, the sites that were crashed and what was not tried (`harness.run.checks.reach`).
+        reach: on real servers, what was tested and what was not (`harness.run.checks.coverage.reach`).
         rerun_command: the command that repeats a single run that did not pass.
         settings: unset if the run was given its plan.
         design: see `harness.run.checks.design.Design`.
@@ -221,6 +223,11 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     def failure(self) -> Failure | None:
         """The failure that the signature names."""
         return self.failures[0] if self.failures else None
+
+    @property
+    def figures(self) -> dict[str, Any]:
+        """What all checks have counted; see `harness.run.checks.figures`."""
+        return self.details.get(FIGURES_KEY, {})
 
     @property
     def facts(self) -> Facts:

@@ -1,6 +1,6 @@
 """`Stall`, a time in which healthy nodes did not serve, and `Outage`, one in which any nodes did not.
 
-`harness.run.checks.stalls` and `harness.run.checks.outages` find them.
+`harness.run.checks.progress.stalls` and `harness.run.checks.progress.outages` find them.
 
 >>> stall = Stall(kind="update", nodes=("n1", "n2"), from_s=3.0, to_s=15.0, bound_s=10.0, seed=7)
 >>> stall.is_violation

@@ -21,6 +21,7 @@ from splitbrain.harness.definition.plan.liveness import LivenessRecord
 from splitbrain.harness.definition.plan.operations import LivenessPlan
 from splitbrain.harness.run import execute
 from splitbrain.harness.run.checks import judge
+from splitbrain.harness.run.checks.history import online
 from splitbrain.harness.store import files, store
 from splitbrain.harness.store.ending import Ending, Reason
 from splitbrain.harness.store.facts import (
@@ -181,9 +182,9 @@ def sealed_run(case, folder):
     run_dir = store.create(folder, plan)
     recorder = _history(case, plan, run_dir)
     record = _record(case, plan)
-    execute.save_observations(run_dir, record)
-    checks = judge.check_run(recorder.ops, resolve(plan.config), recorder, record)
-    return execute.seal(plan, system_of(plan.config), run_dir, recorder, record, checks, wall_s=1.0)
+    execute.save_observations(plan, run_dir, record)
+    judgement = judge.check_run(recorder.ops, resolve(plan.config), recorder, record)
+    return execute.seal(plan, system_of(plan.config), run_dir, recorder, record, judgement, wall_s=1.0)
 
 
 def _plan(case):
@@ -206,7 +207,10 @@ def _plan(case):
 def _history(case, plan, run_dir):
     now_ns = 0
     recorder = Recorder(
-        run_dir / files.HISTORY, model="register", now_ns=lambda: now_ns, online=execute.online_check(plan)
+        run_dir / files.HISTORY,
+        model="register",
+        now_ns=lambda: now_ns,
+        online=online.checker_for(plan, resolve(plan.config)),
     )
     stored = None
     for step in range(2 * int(plan.config.time_limit_s)):

@@ -6,7 +6,7 @@ from unittest import mock
 import splitbrain
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.real.faults import fuse_disks
-from splitbrain.harness.run.calibration import Capacity, Measurement
+from splitbrain.harness.run.probes.calibration import Capacity, Measurement
 from splitbrain.harness.search.subjects import fitting, settings
 from splitbrain.harness.search.subjects.prepare import prepare
 from splitbrain.nemesis.plan.timing import Timing

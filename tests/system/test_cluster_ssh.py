@@ -29,7 +29,7 @@ from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.run.faults.injector import Injector
 from splitbrain.harness.run.load import PlannedLoad
-from splitbrain.harness.run.recovery import FinalPhase
+from splitbrain.harness.run.probes.recovery import FinalPhase
 from tests.support import payments
 from tests.system.ssh_hosts import NODES, start_hosts
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers

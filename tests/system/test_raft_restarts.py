@@ -154,7 +154,7 @@ def run_with_kills(cluster, faults, folder):
     components = resolve(plan.config)
     record = run(plan, cluster, components, recorder, Quiet())
     recorder.close()
-    checks = judge.check_run(recorder.ops, components, recorder, record)
+    checks = judge.check_run(recorder.ops, components, recorder, record).checks
     assert [(check.name, check.valid) for check in checks if check.valid != "valid"] == [], checks
     assert sum(fault.started_ns is not None for fault in record.faults) == len(faults)
     # A busy machine does not come to all that is asked for, but to something after each kill.

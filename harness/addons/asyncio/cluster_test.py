@@ -19,7 +19,7 @@ from splitbrain.harness.addons.asyncio.scenario.context import eventually
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.drivers.contract import Refused
-from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.definition.plan import Plan, components
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.conducted_load import Ask
 from splitbrain.harness.run.execute import Execution, execute
@@ -179,6 +179,8 @@ class ClusterTestSubject(ClusterSubject):
         self, plan: Plan, run_dir: Path, progress: Progress, deadline: Deadline | None = None
     ) -> Execution:
         conductor = _Conductor(plan, self._test)
-        execution = execute(plan, run_dir, progress, live=conductor, deadline=deadline)
+        execution = execute(
+            plan, components.resolve(plan.config), run_dir, progress, live=conductor, deadline=deadline
+        )
         self.error = conductor.error
         return execution

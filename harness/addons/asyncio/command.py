@@ -34,6 +34,7 @@ from splitbrain.harness.errors import JSON_VALID, ConfigError, Interrupted, Setu
 from splitbrain.harness.search.subjects import settings, subject_of
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.search.sweep import summary
 from splitbrain.harness.search.sweep.loop import Campaign
 from splitbrain.harness.search.sweep.tally import Group
 from splitbrain.harness.seeds import seed_range
@@ -141,16 +142,16 @@ def main(args: argparse.Namespace) -> int:
     tally = campaign.tally
     if args.json:
         first = reports[0]
-        summary = tally.summary().to_json() | {
+        fields = summary.to_json(tally) | {
             "seed": first.seed,
             "seeds": tally.seeds,
-            "sim_seconds": tally.sim_seconds,
+            "sim_seconds": tally.totals.sim_seconds,
         }
-        summary |= {"wall_seconds": round(time.monotonic() - started_s, 3), **first.to_json()}
+        fields |= {"wall_seconds": round(time.monotonic() - started_s, 3), **first.to_json()}
         if config.scenario.search is not None:
-            summary |= {"orders": first.orders, "late": list(first.late)}
+            fields |= {"orders": first.orders, "late": list(first.late)}
         if args.keep_going:
-            summary["failures"] = [
+            fields["failures"] = [
                 {
                     "seeds": sorted(group.seeds),
                     "valid": JSON_VALID[report.valid],
@@ -159,7 +160,7 @@ def main(args: argparse.Namespace) -> int:
                 }
                 for group, report in zip(tally.failures(), reports, strict=False)
             ]
-        sys.stdout.write(json.dumps(summary) + "\n")
+        sys.stdout.write(json.dumps(fields) + "\n")
     if command.store_error is not None:  # only now, so that the verdict is not lost
         raise command.store_error
     return tally.exit_code
@@ -319,16 +320,16 @@ class _Command:
 
     def _overall(self) -> _Report:
         """Build the report of a campaign in which no seed failed; it lists what was not tested."""
-        summary, subject = self._tally.summary(), self._subject
+        tally, subject = self._tally, self._subject
         report = _Report(
-            self._last_seed, summary.valid, summary.untested, summary.lines(is_verbose=subject is None)
+            self._last_seed, tally.valid, tally.gaps(), summary.lines(tally, is_verbose=subject is None)
         )
         if subject is None or subject.last is None:
             return report
         if self._args.watch and self._args.seed is not None:
             explained = subject.explain(self._config, subject.last)
             return report._replace(lines=[*report.lines, *explained.lines()], story=explained.story)
-        notes = [f"note: {note}" for note in subject.last.notes if note not in summary.warnings]
+        notes = [f"note: {note}" for note in subject.last.notes if note not in summary.warnings_of(tally)]
         return report._replace(lines=[*report.lines, *notes], orders=subject.last.orders)
 
     def _headline(self, report: _Report) -> str:
@@ -347,10 +348,10 @@ class _Command:
         tally = self._tally
         counts = (
             counted(tally.seeds, "seed"),
-            counted(tally.ops, "operation"),
-            counted(tally.faults, "fault"),
+            counted(tally.totals.ops, "operation"),
+            counted(tally.totals.faults, "fault"),
         )
-        return f"{', '.join(counts)}, {tally.sim_seconds:.1f} s simulated"
+        return f"{', '.join(counts)}, {tally.totals.sim_seconds:.1f} s simulated"
 
     def _print_report(self, report: _Report, headline: str) -> None:
         self._print(*report.lines, f"{report.valid.upper()}  {headline}")

@@ -26,6 +26,7 @@ from splitbrain.harness.addons.asyncio.timeline import events_of, failure_locati
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.report.timeline.text import render
 from splitbrain.harness.search.shrink.driver import Shrunk
+from splitbrain.harness.store.check_kinds import check_kind
 
 ROWS_MAX = 40  # of the timeline
 SHRINK_S = 10.0
@@ -79,7 +80,7 @@ def explain(
         watch: more variables whose values the timeline shows.
         shrink_s: CPU time to look for fewer faults.
     """
-    if any(check.name in ("search", "determinism") for check in failed.checks):  # no single run shows these
+    if any(check_kind(check.name).needs_several_runs for check in failed.checks):
         return ExplainedRun(failed, (), (), "")
     runner = _with_settings(runner, late=failed.late, require_effect=runner.config.require_effect)
 

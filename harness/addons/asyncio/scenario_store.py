@@ -15,6 +15,7 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.requirements import for_campaign
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.model import PLAN_VERSION
+from splitbrain.harness.run.checks.judge import Judgement
 from splitbrain.harness.run.execute import Execution, seal
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
@@ -90,7 +91,9 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
                 recorder.append(op)
         finally:
             recorder.close()
-        execution = seal(plan, None, run_dir, recorder, finished_run.record, finished_run.checks, wall_s=0.0)
+        execution = seal(
+            plan, None, run_dir, recorder, finished_run.record, Judgement(finished_run.checks), wall_s=0.0
+        )
         from splitbrain.harness.report import page  # noqa: PLC0415 - a passing test needs no page
 
         page.save(run_dir)

@@ -39,7 +39,9 @@ from splitbrain.harness.addons.asyncio.subject import ScenarioSubject
 from splitbrain.harness.definition.config import overlay
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.process.command_cache import begin_command
-from splitbrain.harness.run.checks import gaps
+from splitbrain.harness.run.checks.coverage import gaps
+from splitbrain.harness.run.checks.nodes.completion import Exits
+from splitbrain.harness.run.checks.nodes.disk import DiskLimits
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
 from splitbrain.harness.search.sweep.loop import Campaign, Work
@@ -252,9 +254,9 @@ def _run_campaign(prepared: Prepared, seeds: int, work: Work) -> Campaign:
     for _ in campaign.run(seeds_to_run, work=work):
         test_session.on_progress(campaign.tally.seeds, len(seeds_to_run))
     if (tally := campaign.tally).valid == "valid":
-        refused = gaps.of_refused_calls(tally.exercise.refused_calls)
+        refused = gaps.of_refused_calls(tally.figures[Exits].refused_calls)
         test_session.limits = (
-            *tally.exercise.disk_limits,
+            *tally.figures[DiskLimits].disk_limits,
             *(f"not tested: {gap.description}" for gap in refused),
             *tally.starved.notes(),
         )

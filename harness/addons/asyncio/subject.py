@@ -23,12 +23,15 @@ from splitbrain.harness.addons.asyncio.scenario.runner import ScenarioRunner
 from splitbrain.harness.addons.asyncio.scenario_failure import ExplainedRun, explain
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials.settings import require_variables
-from splitbrain.harness.definition.config.requirements import fault_kinds
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.disk import limits_of_run
-from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.run.checks.coverage.effect import Effects
+from splitbrain.harness.run.checks.figures import Figures
+from splitbrain.harness.run.checks.nodes.completion import Exits
+from splitbrain.harness.run.checks.nodes.disk import DiskLimits, limits_of_run
+from splitbrain.harness.run.checks.nodes.properties import Properties
+from splitbrain.harness.run.checks.progress.stats import attempts_in
 from splitbrain.harness.search.subjects.base import (
     SHRINK_S,
     Reduction,
@@ -36,7 +39,7 @@ from splitbrain.harness.search.subjects.base import (
     Result,
     StoredRun,
     Task,
-    effects_of,
+    Totals,
     result_of,
     with_digest,
 )
@@ -82,18 +85,12 @@ class ScenarioSubject:
         if task.checks_determinism and outcome.valid == "valid" and not self.is_debugged:
             outcome = self._with_determinism_check(config, outcome)
         self.last = outcome
-        excused_exits = count_excused(outcome.record.exits).total()  # exits of nodes that are not failures
-        exercise = Exercise(excused_exits=excused_exits, disk_limits=limits_of_run(config, outcome.record))
         needs_command = outcome.valid != "valid" and task.plan is None  # a seed cannot repeat a given plan
         result = replace(
-            with_digest(result_of(outcome.seed, outcome.checks, config.system), outcome.ops),
-            ops=sum(op.type == "invoke" for op in outcome.ops),
-            answered=sum(op.type == "ok" for op in outcome.ops),
-            faults=outcome.faults,
-            sim_seconds=outcome.sim_seconds,
-            effects=effects_of(fault_kinds(config), outcome.checks),
-            exercise=exercise if excused_exits or exercise.disk_limits else None,
-            properties=dict(outcome.reached),
+            with_digest(
+                result_of(outcome.seed, outcome.checks, config.system, _figures(config, outcome)), outcome.ops
+            ),
+            totals=Totals.of(outcome.ops, outcome.faults, outcome.sim_seconds),
             command=rerun_command(config, outcome.seed) if needs_command else "",
         )
         if not (result.is_failure and task.keep):
@@ -189,3 +186,14 @@ class ScenarioSubject:
 def _planned_faults(plan: Plan | None) -> FaultPlan | None:
     """Return the faults that a plan lists, or None if they are to be drawn from the seed."""
     return plan.faults if plan is not None and (plan.nodes or plan.faults) else None
+
+
+def _figures(config: Config, outcome: Ran) -> tuple[Figures, ...]:
+    """Return those that the checks of a scenario have."""
+    return (
+        Exits(excused_exits=count_excused(outcome.record.exits).total()),
+        DiskLimits(limits_of_run(config, outcome.record)),
+        Effects.of(config, outcome.checks),
+        Properties(dict(outcome.reached)),
+        attempts_in(outcome.checks),
+    )

@@ -37,8 +37,10 @@ from splitbrain.harness.search.subjects import settings
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.cluster import summarize
 from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.search.sweep import summary
 from splitbrain.harness.search.sweep.loop import Campaign
 from splitbrain.harness.seeds import fresh_seed
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.results import Results
 
 DEFAULTS = {"rate_hz": 5.0, "fault_interval_s": 10.0, "op_timeout_ms": 5000, "recovery_s": 10.0}
@@ -235,7 +237,7 @@ def main(args: argparse.Namespace) -> int:
     for _ in campaign.run(range(first_seed, first_seed + args.test_count), work=run_and_print):
         pass
     if args.test_count > 1 and not campaign.tally.has_failure:
-        console.show(*map(one_line, campaign.tally.summary().lines()))
+        console.show(*map(one_line, summary.lines(campaign.tally)))
         console.print_verdict(campaign.tally.valid, counted(campaign.tally.seeds, "test"))
     return campaign.tally.exit_code
 
@@ -266,7 +268,9 @@ def _focus_on_protocol_error(execution: Execution) -> Execution:
     The check named `harness` reports such a violation.
     """
     protocol_errors = [
-        check for check in execution.checks if check.name == "harness" and check.valid != "valid"
+        check
+        for check in execution.checks
+        if check_kind(check.name).watches_completion and check.valid != "valid"
     ]
     if not protocol_errors or any(check.valid == "invalid" for check in execution.checks):
         return execution

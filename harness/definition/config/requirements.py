@@ -2,7 +2,7 @@
 
 A fault that the user names is part of the test: if it has no effect, the verdict is unknown. A single run must show an
 effect of every named kind. A campaign (many seeds) must show it in at least one seed, since any one seed may miss it.
-Faults that hit the leader must also cause a failover (`harness.run.checks.exercise`), even if they are the defaults.
+Faults that hit the leader must also cause a failover, even if they are the defaults.
 
 `Config.require_effect` overrides both rules: True requires the effect in every run, False in none.
 `Config.require_failover` overrides only the failover rule, in the same way.

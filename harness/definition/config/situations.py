@@ -14,7 +14,7 @@ OPENING_CHECKS, OPENING_SEEDS = 5, 3
 
 
 class Situation(StrEnum):
-    """A situation, by the name under which results count it; see `harness.run.checks.situations`."""
+    """A situation, by the name under which results count it; see `harness.run.checks.coverage.situations`."""
 
     DEPOSED_LEADER = "live-leaders-deposed"
     BOTH_SIDES = "clients-on-both-sides"

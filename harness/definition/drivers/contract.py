@@ -515,7 +515,7 @@ def _read(method: str, recorded_value: Callable[[Any, Any], Any] = _as_returned)
 
 
 CONNECT = "connect"  # an operation of every workload, which only opens the connection
-IS_SETTLED = "is_settled"  # an operation of every workload, without a key; see `harness.run.settling`
+IS_SETTLED = "is_settled"  # an operation of every workload, without a key; see `harness.run.probes.settling`
 REGISTER = {
     "read": _read("read"),
     "write": Operation("write"),

@@ -1,8 +1,8 @@
 """The table of the kinds of run in a sweep of real servers. `plan.run_kinds` deals the seeds to its rows.
 
 A *basic check* is a short run that forces one textbook situation, once, early in a sweep. It passes only if the run
-is valid and the situation arose (`harness.run.checks.situations`). All other rows are run by seeds. Those that follow a
-script run under a *background*, which is dealt independently of the row.
+is valid and the situation arose (`harness.run.checks.coverage.situations`). All other rows are run by seeds. Those
+that follow a script run under a *background*, which is dealt independently of the row.
 
 To add a kind, write its row and list it in `BASIC_CHECKS` or in a round. The manual's table is generated from these.
 """

@@ -223,7 +223,7 @@ class Source:
             yield "operations answered", f"{availability['share_ok']:.1%}"
             for kind, of_kind in availability.get("by_kind", {}).items():
                 yield f"successful {kind}s", f"{of_kind['share_ok']:.1%}"
-        exercised = results.details.get("exercised", {})
+        exercised = results.figures
         if stored_outage := exercised.get("longest_outage"):
             outage = msgspec.convert(stored_outage, Outage)
             yield "longest outage", f"{outage.seconds:.2f} s"
@@ -319,7 +319,7 @@ def read(run_dir: Path) -> Source:
 
     notes = []
     if results is not None and results.valid is True:
-        figures_of_run = results.details.get("exercised", {})
+        figures_of_run = results.figures
         if guess := figures_of_run.get("guess"):  # it has switched off a check
             notes.append(guess)
 

@@ -29,8 +29,8 @@ from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events, paired
 from splitbrain.harness.report.timeline.text import COUNTED, ROWS_MAX, render, table
-from splitbrain.harness.run.checks.progress import check_liveness
-from splitbrain.harness.run.checks.stale_reads import with_stale_read
+from splitbrain.harness.run.checks.history.stale_reads import with_stale_read
+from splitbrain.harness.run.checks.progress.liveness import check_liveness
 from splitbrain.harness.store.events import Event, Kind, merge
 from splitbrain.harness.store.failure import LIVENESS, Failure
 from splitbrain.harness.store.fault_events import fault_events

@@ -59,6 +59,7 @@ from splitbrain.harness.report.timeline.scope import (
 )
 from splitbrain.harness.report.timeline.text import table, truncate
 from splitbrain.harness.store import contents, files, member_requests, node_events, node_logs
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.cluster_facts import Facts
 from splitbrain.harness.store.events import NEMESIS, Event, Kind
 from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
@@ -328,7 +329,7 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
 
 def _symptom(failure: Failure) -> Event:
     """Return the last row of a failure that no operation shows."""
-    if failure.nodes or failure.check == "recovery":
+    if failure.nodes or check_kind(failure.check).follows_healing:
         text = truncate(failure.reason, REASON_CHARS)
     else:
         text = (
@@ -463,7 +464,7 @@ def _ranked(
     for fault in faults:
         is_decisive = fault.injection in decisive_crashes
         stop_ns = fault.heals[0].time_ns if fault.heals else failure.time_ns
-        may_have_done_damage = is_decisive and failure.check == "recovery"
+        may_have_done_damage = is_decisive and check_kind(failure.check).follows_healing
         if stop_ns < earliest_ns and not may_have_done_damage:
             continue
 
@@ -493,7 +494,7 @@ def _decisive_crashes(failure: Failure, faults: Sequence[_Fault], proof_ns: Sequ
     last_correct_ns = max(before_symptom_ns, default=failure.start_ns)
     after_last_correct = [crash for crash in crashes if crash.time_ns >= last_correct_ns]
     decisive = [*after_last_correct[:1], *crashes[-1:]]
-    if failure.check == "recovery" and failure.update is not None:
+    if check_kind(failure.check).follows_healing and failure.update is not None:
         # The damage may precede its first sign, so the last crash before the interval counts too.
         before_interval = [crash for crash in crashes if crash.time_ns < failure.start_ns]
         decisive += before_interval[-1:]

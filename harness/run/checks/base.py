@@ -26,35 +26,42 @@ class Finding(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Check(Judged):
-    """One check's verdict, with its reasons as lines for people.
-
-    Attributes:
-        details: figures for `results.json`; for a checker of histories, its whole verdict.
-        findings: the reasons as values; the first gives the failure signature.
-        failure: for an invalid check of the history, the failure that its evidence shows.
-        hints: signs that the test, and not the system, may be at fault.
-        unchecked: for a pass, a note on each part of the history that the model left out.
-        code: why the check is unknown (`checkers.verdict.unknown`); else empty. By default it is the code of the first
-            finding, or of the verdict in `details`.
-        other_failures: for a check of the history, a failure for each name in ``details["other_anomalies"]``.
-        brief: for a check of the history, its lines on the screen: `Verdict.brief` of a pass, or `Verdict.summary`.
-        unexamined: for a check that shows a bug, the unknown check that remains if the bug is accepted.
-        excuses: those that it has used.
-    """
+    """One check's verdict, with its reasons as lines for people."""
 
     name: str
     valid: Valid
     lines: tuple[str, ...] = ()
+    #: What `results.json` has about it; for a checker of histories, its whole verdict.
     details: dict[str, Any] = field(default_factory=dict)
+    #: The reasons as values; the first gives the failure signature.
     findings: tuple[Finding, ...] = ()
-    failure: Failure | None = None
-    hints: tuple[str, ...] = ()
-    unchecked: tuple[str, ...] = ()
+
+    # -- what qualifies the verdict
+
+    #: Why it is unknown (`checkers.verdict.unknown`); by default the code of the first finding, or of `details`.
     code: str = ""
-    other_failures: tuple[Failure, ...] = ()
+    #: A node has crashed. That is a bug, even if the check is only unknown.
+    is_crash: bool = False
+    #: For a check that shows a bug, the unknown check that remains if the bug is accepted.
     unexamined: Check | None = None
-    brief: tuple[str, ...] = ()
+    #: Signs that the test, and not the system, may be at fault.
+    hints: tuple[str, ...] = ()
+    #: For a pass, the notes that weaken it, by their code.
+    caveats: dict[str, str] = field(default_factory=dict)
+    #: Those that it has used.
     excuses: tuple[Grant, ...] = ()
+
+    # -- only for a check of the history
+
+    #: Its lines are those of a `Verdict`, whose first gives the outcome and says what was checked.
+    has_headline: bool = False
+    #: Its lines on the screen: `Verdict.brief` of a pass, or `Verdict.summary`.
+    brief: tuple[str, ...] = ()
+    #: For a pass, a note on each part of the history that the model left out.
+    unchecked: tuple[str, ...] = ()
+    #: The failure that its evidence shows, and one for each name in ``details["other_anomalies"]``.
+    failure: Failure | None = None
+    other_failures: tuple[Failure, ...] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))
@@ -74,14 +81,8 @@ class Check(Judged):
         return cls(name, valid, lines, details, tuple(findings))
 
     @property
-    def has_headline(self) -> bool:
-        """Whether its lines are those of a `Verdict`, whose first gives the outcome and says what was checked."""
-        return "checker" in self.details
-
-    @property
     def shows_bug(self) -> bool:
-        """Whether the check is invalid, or is unknown because a node crashed."""
-        return self.valid == "invalid" or (self.valid == "unknown" and "anomaly" in self.details)
+        return self.valid == "invalid" or self.is_crash
 
     @property
     def is_disagreement(self) -> bool:

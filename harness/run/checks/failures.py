@@ -18,15 +18,16 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run.checks import judge
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.final_state import load_end_of, verdicts_by_anomaly
-from splitbrain.harness.run.checks.linearizable import (
+from splitbrain.harness.run.checks.history.final_state import load_end_of, verdicts_by_anomaly
+from splitbrain.harness.run.checks.history.linearizable import (
     checker_failure,
     failure_at,
     judge_run,
     model_anomalies,
 )
+from splitbrain.harness.run.checks.history.stale_reads import with_stale_read
 from splitbrain.harness.run.checks.signature import anomaly_of, by_relevance
-from splitbrain.harness.run.checks.stale_reads import with_stale_read
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.failure import Failure, names_anomaly
 from splitbrain.nemesis.plan.faults import Hold
@@ -105,7 +106,7 @@ def _with_cause(failure: Failure, ops: Sequence[Op], record: RunRecord) -> Failu
 
 def evidence_of(failure: Failure) -> tuple[str, ...]:
     """Describe one of a check's `other_failures`; its lines may prove only the first."""
-    if failure.check != "linearizable":
+    if not check_kind(failure.check).has_model:
         return f"invalid: {failure.check} check failed ({failure.anomaly})", f"  {failure.reason}"
     cited = ", ".join(f"[{index}]" for index in failure.operations)
     return (

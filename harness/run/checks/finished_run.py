@@ -49,6 +49,11 @@ class FinishedRun:
     def system(self) -> Driver:
         return self.components.system
 
+    @property
+    def load_ns(self) -> int:
+        """The time under load."""
+        return min(self.record.end_ns, int(self.config.time_limit_s * 1e9))
+
     @cached_property
     def design(self) -> Design:
         return design_of(self.system, self.config, self.record)

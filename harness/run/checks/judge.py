@@ -8,7 +8,7 @@ The run's verdict is the worst of its checks: invalid, else unknown, else valid.
 (`harness.run.checks.guard`).
 
 Each check is a module in `CHECKS`, and a row of `harness.store.check_kinds` with its title and its rule. The module is
-called at three points: `evaluate`, `locate` and `pass_lines`. Only the first is required.
+called at four points: `evaluate`, `count`, `locate` and `pass_lines`. Only the first is required.
 """
 
 from __future__ import annotations
@@ -16,43 +16,33 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.plan.components import Components
 from splitbrain.harness.rows import Line
-from splitbrain.harness.run.checks import (
-    adapter,
-    agreement,
-    availability,
-    budget,
-    completion,
-    declarations,
-    decoding,
-    disk,
-    effect,
-    exercised,
-    logs,
-    members,
-    node_invariants,
-    online,
-    participation,
-    progress,
-    properties,
-    recovery,
-    replicas,
-    settling,
-    stats,
-    stopped,
-    with_log,
-    workload,
-)
+from splitbrain.harness.run.checks.adapters import adapter, declarations
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.run.checks.coverage import budget, effect, failover, remarks, targets, untested
+from splitbrain.harness.run.checks.figures import AllFigures, Figures
 from splitbrain.harness.run.checks.finished_run import FinishedRun
 from splitbrain.harness.run.checks.guard import crashed, guarded
+from splitbrain.harness.run.checks.history import agreement, online, settling, stopped, with_log, workload
+from splitbrain.harness.run.checks.nodes import (
+    completion,
+    decoding,
+    disk,
+    invariants,
+    logs,
+    members,
+    participation,
+    properties,
+    quorums,
+    replicas,
+)
+from splitbrain.harness.run.checks.progress import availability, liveness, load, recovery, stats
 from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.failure import Failure
@@ -66,6 +56,14 @@ class CheckModule(Protocol):
 
     def evaluate(self, run: FinishedRun, /) -> Iterable[Check]:
         """Judge the run. Yield nothing if this check does not apply."""
+
+
+@runtime_checkable
+class CountingModule(Protocol):
+    """A module that has figures."""
+
+    def count(self, run: FinishedRun, /) -> Iterable[Figures]:
+        """Count them for one run, after all checks have been evaluated."""
 
 
 @runtime_checkable
@@ -85,7 +83,7 @@ class LocatingModule(Protocol):
 class ReportingModule(Protocol):
     """The module of a check that has something to say about a pass."""
 
-    def pass_lines(self, figures: Exercise, /) -> Iterable[Line]:
+    def pass_lines(self, figures: AllFigures, /) -> Iterable[Line]:
         """Say what a passing run, sweep or night has shown."""
 
 
@@ -93,7 +91,7 @@ class ReportingModule(Protocol):
 CHECKS: tuple[CheckModule, ...] = (
     workload,
     agreement,
-    node_invariants,
+    invariants,
     replicas,
     logs,
     recovery,
@@ -107,14 +105,24 @@ CHECKS: tuple[CheckModule, ...] = (
     online,
     with_log,
     availability,
-    exercised,
+    failover,
     settling,
     properties,
     disk,
     effect,
-    progress,
+    liveness,
     budget,
 )
+#: The modules that have figures, and give no verdict.
+COUNTS: tuple[CountingModule, ...] = (load, quorums, targets, untested, remarks)
+_MODULES = (*COUNTS, *CHECKS)
+
+
+class Judgement(NamedTuple):
+    """The checks of a run, and all that they have counted."""
+
+    checks: Sequence[Check]
+    figures: AllFigures = AllFigures()
 
 
 def check_run(
@@ -124,16 +132,42 @@ def check_run(
     record: RunRecord,
     *,
     confirm: ConfirmationScope = "counterexample",
-) -> tuple[Check, ...]:
+) -> Judgement:
     """Run all checks of a run. `confirm` selects which keys a second, independent checker decides again."""
-    checks = _evaluate(CHECKS, FinishedRun(ops, components, recorder, record, confirm))
-    if record.early_stop is None:
-        return checks
-    # This check is not in the list, because it also revises the results of others.
-    try:
-        return stopped.revise(checks, record.early_stop)
-    except Exception as error:  # noqa: BLE001 - any exception makes the check unknown
-        return (*checks, crashed(stopped.CHECK, error))
+    run = FinishedRun(ops, components, recorder, record, confirm)
+    _evaluate(CHECKS, run)
+    figures = _count(run)
+    checks = tuple(run.checks)
+    if record.early_stop is not None:
+        # This check is not in the list, because it also revises the results of others.
+        try:
+            checks = stopped.revise(checks, record.early_stop)
+        except Exception as error:  # noqa: BLE001 - any exception makes the check unknown
+            checks = (*checks, crashed(stopped.CHECK, error))
+    return Judgement(checks, figures)
+
+
+def _count(run: FinishedRun) -> AllFigures:
+    """Return the figures of a run. A campaign's verdict depends on them, so a mistake here makes the run unknown."""
+    figures: list[Figures] = []
+    mistakes = []
+    for module in _MODULES:
+        if not hasattr(module, "count"):
+            continue
+        try:
+            figures += module.count(run)
+        except Exception as error:  # noqa: BLE001 - any exception makes the check unknown
+            mistakes.append(crashed("figures", error))
+    run.checks += mistakes[:1]
+    return AllFigures(*figures)
+
+
+def figure_classes() -> list[type[Figures]]:
+    """Return all that those modules define or use."""
+    values = (value for module in _MODULES for value in vars(module).values())
+    return list(
+        dict.fromkeys(value for value in values if isinstance(value, type) and Figures in value.__bases__)
+    )
 
 
 def check_beside_workload(components: Components, recorder: Recorder, record: RunRecord) -> tuple[Check, ...]:
@@ -168,15 +202,16 @@ def locate(check: Check, default: Failure, ops: Sequence[Op], record: RunRecord)
     return []
 
 
-def pass_lines(figures: Exercise | None) -> list[Line]:
+def pass_lines(figures: AllFigures) -> list[Line]:
     """Return what all checks say about a pass; nothing for a test without a load."""
-    if figures is None or not figures.load_s:
+    if not figures[load.Load].load_s:
         return []
     lines: list[Line] = []
-    for module in CHECKS:
+    for module in _MODULES:
         if isinstance(module, ReportingModule):
             try:
                 lines += module.pass_lines(figures)
             except Exception as error:  # noqa: BLE001 - the verdict was reached, and must still be stored
-                lines.append(f"warning: describing the check {module.CHECK} crashed: {mask(repr(error))}")
+                name = getattr(module, "CHECK", "figures")
+                lines.append(f"warning: describing the check {name} crashed: {mask(repr(error))}")
     return lines

@@ -17,14 +17,14 @@ from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
+from splitbrain.harness.run.checks.history.workload import check_workload
 from splitbrain.harness.run.checks.signature import normalize, signature
-from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.store import files
 from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.store.migrations import anomaly_in, violation_in
-from splitbrain.harness.store.results import Results, read_results
+from splitbrain.harness.store.results import Results, StoredCheck, read_results
 
 
 def signature_of(run_dir: Path) -> str:
@@ -40,7 +40,7 @@ def signature_of(run_dir: Path) -> str:
     if results.signature is not None:
         return results.signature
     checks = {
-        name: Check(name, check.verdict, check.lines, results.details[name])
+        name: Check(name, check.verdict, check.lines, results.details[name], is_crash=_is_crash(check))
         for name, check in results.checks.items()
     }
     for check in checks.values():
@@ -65,6 +65,10 @@ def signature_of(run_dir: Path) -> str:
             if rechecked.valid == "invalid":
                 checks["linearizable"] = rechecked
     return signature(list(checks.values()), results.system)
+
+
+def _is_crash(check: StoredCheck) -> bool:
+    return check.verdict == "unknown" and bool(check.anomaly)
 
 
 def failures_in(results: Results, ops: Sequence[Op]) -> list[Failure]:

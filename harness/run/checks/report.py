@@ -24,18 +24,22 @@ from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import JSON_VALID, Valid
 from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.rows import Line, Row
-from splitbrain.harness.run.checks import exercise, judge, reach, used_excuses
+from splitbrain.harness.run.checks import judge
 from splitbrain.harness.run.checks.base import Check, merged
+from splitbrain.harness.run.checks.coverage import reach, used_excuses
+from splitbrain.harness.run.checks.coverage.effect import Overlaps, stored_fault
+from splitbrain.harness.run.checks.coverage.gaps import Coverage
 from splitbrain.harness.run.checks.design import design_of
-from splitbrain.harness.run.checks.effect import Overlaps, Span, spans_of, stored_fault
 from splitbrain.harness.run.checks.failures import failures_of
+from splitbrain.harness.run.checks.progress import availability
 from splitbrain.harness.run.checks.signature import anomaly_of, describe_and_quote, signature, unknown_code
+from splitbrain.harness.run.checks.spans import Span, spans_of
 from splitbrain.harness.store import files, left_behind
 from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.cluster_facts import Facts
 from splitbrain.harness.store.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.store.recorder import Recorder
-from splitbrain.harness.store.results import Results, StoredFault
+from splitbrain.harness.store.results import FIGURES_KEY, Results, StoredFault
 from splitbrain.nemesis.plan.descriptions import (
     describe_events,
     describe_proof,
@@ -56,6 +60,7 @@ def results(
     recorder: Recorder,
     record: RunRecord,
     checks: Sequence[Check],
+    coverage: Coverage,
     run_dir: Path,
     wall_s: float,
 ) -> Results:
@@ -63,6 +68,9 @@ def results(
     spans = spans_of(recorder.ops)
     overlaps = Overlaps(spans)
     failures = failures_of(checks, recorder.ops, record)
+    details = {check.name: stored_check(check) for check in checks}
+    if FIGURES_KEY in details:
+        details[FIGURES_KEY] |= coverage.to_json()
     return Results(
         valid=JSON_VALID[merged(checks)],
         seed=plan.seed,
@@ -72,7 +80,7 @@ def results(
         ok=recorder.count("ok"),
         fail=recorder.count("fail"),
         info=len(spans) - recorder.count("ok") - recorder.count("fail"),
-        faults=sum(1 for fault in record.faults if fault.started_ns is not None),
+        faults=record.injected_count,
         run_dir=str(run_dir),
         sim_seconds=round(record.end_ns / 1e9, 3),
         wall_seconds=round(wall_s, 3),
@@ -85,13 +93,13 @@ def results(
         interrupted=record.interrupted,
         by_f=_by_f(recorder),
         latency_ms=_latency(spans),
-        availability=next((check.details for check in checks if check.name == "availability"), {}),
-        details={check.name: stored_check(check) for check in checks},
+        availability=availability.details_in(checks),
+        details=details,
         fault_events=tuple(stored_fault(fault, overlaps) for fault in record.faults),
         stored_facts=record.stored_facts,
         wrong_s=min((round(failure.time_ns / 1e9, 6) for failure in failures), default=None),
         failures=failures,
-        reach=reach.to_json(exercise.of_checks(checks)) or msgspec.UNSET,
+        reach=reach.to_json(coverage) or msgspec.UNSET,
         final_index=record.final_index,
         excuses=used_excuses.used_excuses(checks, record),
         design={} if system is None else design_of(system, plan.config, record)._asdict(),
@@ -151,7 +159,7 @@ def check_lines(check: Check, *, has_timeline: bool = False) -> list[str]:
 def lines_in_run(check: Check, verdict: Valid) -> list[str]:
     """Like `check_lines`, but in an invalid run a check with another verdict is set apart from the run's verdict.
 
-    >>> check = Check("counter", "valid", ("valid: counter check passed, 5 operations",), {"checker": "counter"})
+    >>> check = Check("counter", "valid", ("valid: counter check passed, 5 operations",), has_headline=True)
     >>> lines_in_run(check, "invalid")
     ['a separate check: counter check passed, 5 operations']
     >>> lines_in_run(check, "valid")
@@ -226,9 +234,9 @@ def fault_rows(result: Results, planned_count: int) -> list[Line]:
     return rows
 
 
-def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
+def coverage_lines(result: Results, coverage: Coverage) -> list[str]:
     """Return all lines on what was tested."""
-    figures = exercise.of_checks(checks)
+    figures = coverage.figures
     roles = ", ".join(f"{node} {role}" for node, role in result.facts.roles.items())
     jobs = ", ".join(result.facts.finished_jobs)
     restarts = ", ".join(f"{node}={count}" for node, count in result.facts.restarts_by_policy.items())
@@ -237,10 +245,10 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         roles and f"roles: {roles}",
         jobs and f"finished as one-shot jobs: {jobs}",
         restarts and f"restarts by a restart policy: {restarts}",
-        figures and figures.summary(),
+        reach.statistics(figures),
         *(judge.pass_lines(figures) if result.valid is True else ()),
         *used_excuses.lines(result.excuses),
-        *(reach.lines(figures) if result.valid is not False else ()),
+        *(reach.lines(coverage) if result.valid is not False else ()),
         *node_clock_lines(result.facts),
         *exactness(result.facts),
         result.valid is not True and result.facts.date_advice,
@@ -347,7 +355,7 @@ def explanation(check: Check, *, has_timeline: bool = False) -> list[str]:
     return [*check.lines[:1], *heading, *steps, *logged, *check.lines[1:]]
 
 
-def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ()) -> str:
+def text(result: Results, checks: Sequence[Check], coverage: Coverage, timeline: Sequence[str] = ()) -> str:
     """Return the content of report.txt."""
     lines = [f"verdict: {result.verdict.upper()}", "", *timeline]
     if result.valid is False and result.signature:
@@ -355,8 +363,8 @@ def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ())
     if result.code:
         lines.insert(1, f"code: {result.code}")
     for check in checks:
-        if check.name == exercise.CHECK and result.design.get("is_leaderless") and not check.lines:
-            continue  # its rule is about the leader
+        if check_kind(check.name).is_about_leader and result.design.get("is_leaderless") and not check.lines:
+            continue
         if check.lines:
             prefix = "note: " if _is_note(check) else ""
             shown = (f"{prefix}{line}" for line in explanation(check))
@@ -365,7 +373,7 @@ def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ())
             omitted = "; its details are in results.json" if check.valid != "valid" else ""
             lines.append(f'check "{check.name}": {check.valid}{_quoted_rule(check)}{omitted}')
     lines += ["", *(result.settings.lines() if result.settings else ())]
-    lines += [*_figures(result), *coverage(result, checks), "", *_fault_lines(result.fault_events)]
+    lines += [*_figures(result), *coverage_lines(result, coverage), "", *_fault_lines(result.fault_events)]
     lines += [
         "",
         f"to replay the stored run: {files.command('replay', result.run_dir)}",

@@ -34,7 +34,6 @@ from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.facts import LogMatch
 from splitbrain.harness.store.failure import (
     ANOMALY_CHARS,
-    DIFFERENT_REPLICAS,
     UNCLASSIFIED,
     Failure,
     is_same_failure,
@@ -121,16 +120,15 @@ def describe(text: str) -> str:
     if parts is None:
         return text
     check, anomaly = parts[1], parts[2].replace("#", "N")
-    if check == "invariants" and anomaly in INVARIANTS:
+    kind = check_kind(check)
+    if kind.names_invariants and anomaly in INVARIANTS:
         return f'Raft invariant "{anomaly}" violated (the rule: {INVARIANTS[anomaly].rule})'
-    if check == "liveness" and anomaly.startswith("no progress"):
-        anomaly = "a healthy majority made no progress"
-    if check == "replicas" and DIFFERENT_REPLICAS.search(anomaly):
-        anomaly = "nodes hold different data at the same position"
-    if check == "harness" and anomaly.startswith("crash: "):
+    if kind.rewording and re.search(kind.rewording[0], anomaly):
+        anomaly = kind.rewording[1]
+    if kind.watches_completion and anomaly.startswith("crash: "):
         output = anomaly.removeprefix("crash: ")
         return "a node crashed without any output" if output == "nothing" else f"a node crashed ({output})"
-    outcome = check_kind(check).outcome or f"{check} check failed"
+    outcome = kind.outcome or f"{check} check failed"
     if definition := meaning(check, anomaly, with_suffix=False):
         return f"{outcome} ({anomaly}: {definition})"
     return outcome if anomaly == outcome else f"{outcome} ({anomaly})"
@@ -175,7 +173,7 @@ def by_relevance(checks: Sequence[Check]) -> list[Check]:
 
 
 def _lacks_input(check: Check) -> bool:
-    return check.code in ("no-success", "nothing-to-check") and check.name != "stats"
+    return check.code in ("no-success", "nothing-to-check") and not check_kind(check.name).explains_no_success
 
 
 def anomaly_of(check: Check) -> str:

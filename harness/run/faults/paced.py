@@ -15,7 +15,7 @@ from splitbrain.harness.run.faults.episodes import Episodes
 from splitbrain.harness.run.faults.injector import NS_PER_MS, Injector
 from splitbrain.harness.run.faults.pace import ApplicationPace, Pace
 from splitbrain.harness.run.faults.roles import Roles
-from splitbrain.harness.run.recovery import wait_under_load
+from splitbrain.harness.run.probes.recovery import wait_under_load
 from splitbrain.harness.store.facts import FaultRecord
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 

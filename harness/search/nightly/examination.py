@@ -111,7 +111,7 @@ class Examiner:
         for recheck, _, result in self._run_jobs(jobs(), is_parallel=False) if runs else ():
             self._context.triage.follow_renaming(recheck, result)
             if recheck in is_tried and not result.is_starved:
-                is_tried[recheck] |= result.valid != "unknown" or result.answered > 0
+                is_tried[recheck] |= result.valid != "unknown" or result.totals.answered > 0
             # Without a completed search, nothing says that it needed its faults on the system as it was.
             is_unshrunk = recheck.saved.form(FormName.BEST).state is not FormState.SHRUNK
             if recheck.is_same_system(result) or (is_unshrunk and not recheck.has_new_options):

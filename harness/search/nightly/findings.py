@@ -26,6 +26,8 @@ from splitbrain.harness.definition.config.obstacles import Cause, label_of
 from splitbrain.harness.definition.config.paths import from_here
 from splitbrain.harness.definition.config.requirements import Requirements
 from splitbrain.harness.errors import RefusedCall, Valid
+from splitbrain.harness.run.checks.progress.liveness import Interruptions
+from splitbrain.harness.run.checks.progress.load import Load
 from splitbrain.harness.search.nightly import quotas
 from splitbrain.harness.search.nightly.settings import Suite
 from splitbrain.harness.search.reproduce.corpus import Saved
@@ -33,8 +35,9 @@ from splitbrain.harness.search.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.search.reproduce.forms import FormName
 from splitbrain.harness.search.reproduce.trials import BEST, Kind
 from splitbrain.harness.search.subjects.base import Result
+from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.subjects.starved_runs import RUNS_NAMED, StarvedRuns
-from splitbrain.harness.search.sweep.tally import Tally
+from splitbrain.harness.search.sweep.tally import Required, Tally
 from splitbrain.harness.store.left_behind import Entry
 from splitbrain.harness.store.results import find_results
 
@@ -348,10 +351,11 @@ class SuiteCampaign:
     def __init__(self, suite: Suite) -> None:
         config = suite.config
         self.suite = suite
-        self.tally = Tally.of(config, suite.explicit)
-        required = Requirements.of_campaign(config, suite.explicit)
+        effects = Requirements.of_campaign(config, suite.explicit)
         # Requiring an effect of each kind of fault already implies an effect of some fault.
-        self.tally.requires_any_fault = required.any_fault and not required.each_fault
+        needs_any_fault = effects.any_fault and not effects.each_fault
+        required = Required.of(config, suite.explicit)._replace(any_fault=needs_any_fault)
+        self.tally = Tally(required, self._settings)
         self.first_failure_s: float | None = None
         self.cut_short = 0
         self.waits_for_failure = False
@@ -359,6 +363,9 @@ class SuiteCampaign:
         self.earlier_stalls_s: list[float] = []
         self.next_place: int | None = None
         self.dealt_seeds: set[int] = set()
+
+    def _settings(self) -> Prepared:
+        return Prepared(self.suite.config, self.suite.explicit, "search", fit=self.suite.fit)
 
     @property
     def missing_checks(self) -> list[str]:
@@ -389,7 +396,7 @@ class SuiteCampaign:
         for status, outcome in (("not reached", "did not reach the situation"), ("skipped", "could not run")):
             if names := [check.name for check in checks if check.status == status]:
                 yield f"{len(names)} of {len(checks)} basic checks {outcome} ({', '.join(names)})"
-        if kinds := sum(why.cause is Cause.SEEDS for why in self.tally.exercise.skipped.values()):
+        if kinds := sum(why.cause is Cause.SEEDS for why in self.tally.coverage().skipped.values()):
             yield f"{counted(kinds, 'fault mix', 'fault mixes')} got no seed"
         yield from map(str, self.tally.cut_runs)
         if starved := self.tally.starved.runs:
@@ -398,8 +405,12 @@ class SuiteCampaign:
 
     def stall_trend(self) -> Iterator[str]:
         """Compare the longest stall with those of earlier nights, if any of them had one."""
-        stall = self.tally.exercise.longest_stall
-        if self.earlier_stalls_s and self.tally.exercise.load_s and (stall or any(self.earlier_stalls_s)):
+        stall = self.tally.figures[Interruptions].longest_stall
+        if (
+            self.earlier_stalls_s
+            and self.tally.figures[Load].load_s
+            and (stall or any(self.earlier_stalls_s))
+        ):
             now = f"{stall.seconds:.1f} s" if stall else "none"
             earlier = counted(len(self.earlier_stalls_s), "earlier nightly run")
             yield f"longest stall: {now}; in {earlier}, up to {max(self.earlier_stalls_s):.1f} s"
@@ -414,7 +425,7 @@ class SuiteCampaign:
     @property
     def is_given_up(self) -> bool:
         """Whether further runs are useless."""
-        return bool(self.tally.why_given_up)
+        return bool(self.tally.futility.why_given_up)
 
     @property
     def unclear(self) -> dict[str, int]:

@@ -57,8 +57,9 @@ def is_renamed(failure: FailureRecord, bug: Result) -> bool:
 
     # `events_sha256` is a digest of the history. Only a run on virtual time, which can be repeated exactly, has one.
     # `programs` has the digests of the tested programs.
-    has_same_events = bool(bug.events_sha256) and bug.events_sha256 == failure.events_sha256
-    if has_same_events and bug.programs == failure.programs:
+    tested = bug.provenance
+    has_same_events = bool(tested.events_sha256) and tested.events_sha256 == failure.events_sha256
+    if has_same_events and tested.programs == failure.programs:
         return True  # the same programs did exactly the same
 
     # The runs differ, as they do on another machine. Then only the crash of a node can still be recognized. Its

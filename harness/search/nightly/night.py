@@ -638,8 +638,8 @@ class _NightRunner:
         )  # fmt: skip
         failure = FailureRecord(
             suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
-            commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
-            programs=result.programs, needs_shrinking=True,
+            commit=night.commit, server_version=result.provenance.server_version, version=corpus.VERSION,
+            programs=result.provenance.programs, needs_shrinking=True,
             circumstances=tuple(sorted(result.circumstances_of(result.signature))),
         )  # fmt: skip
         finding.story, finding.story_dir = story_of(result), result.run_dir

@@ -12,6 +12,7 @@ from splitbrain.harness.rows import Line, Row, Section
 from splitbrain.harness.run.checks.signature import describe
 from splitbrain.harness.search.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.search.nightly.reports import WHY_LINES, short_story
+from splitbrain.harness.search.sweep import summary
 from splitbrain.harness.store.files import PAGE, command
 
 TIMELINES_SHOWN, TIMELINE_LINES = 5, 16
@@ -77,9 +78,8 @@ def deciding_failures(night: Night) -> list[Finding]:
 
 
 def _suite(campaign: SuiteCampaign, *, is_verbose: bool) -> Section:
-    summary = campaign.tally.summary()
-    rows = summary.rows(is_verbose=is_verbose)
-    rows += [f"unknown: {gap}" for gap in summary.unknowns()]
+    rows = summary.rows(campaign.tally, is_verbose=is_verbose)
+    rows += [f"unknown: {gap}" for gap in summary.unknowns(campaign.tally)]
     rows += [*campaign.stall_trend(), *campaign.caveats()]
     unknown = [group for group in campaign.tally.failures() if group.first.valid == "unknown"]
     for group in unknown[:WHY_LINES]:
@@ -88,5 +88,8 @@ def _suite(campaign: SuiteCampaign, *, is_verbose: bool) -> Section:
         )
         rows += [f"  {truncate(line, LINE_CHARS)}" for line in group.first.further_reasons]
     return Section(
-        [f"suite {campaign.suite.name}: {summary.valid} in {counted(campaign.tally.seeds, 'new seed')}"], rows
+        [
+            f"suite {campaign.suite.name}: {campaign.tally.valid} in {counted(campaign.tally.seeds, 'new seed')}"
+        ],
+        rows,
     )

@@ -20,6 +20,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.run.checks.progress.load import Load
 from splitbrain.harness.search.nightly import quotas
 from splitbrain.harness.search.nightly.findings import FAILING, Finding, Uncovered
 from splitbrain.harness.search.reproduce import failpoints, slow_motion, trials
@@ -29,6 +30,7 @@ from splitbrain.harness.search.reproduce.forms import FormName, FormState, Move,
 from splitbrain.harness.search.reproduce.trials import Kind, Outcome
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.environment import environment_of
+from splitbrain.harness.store.check_kinds import check_kind
 
 # The keys of these are `Config.repeatability`.
 #: A kind of trial is given up after this many in a row that neither show the failure nor are clean.
@@ -222,11 +224,11 @@ class Recheck:
 
     def record_original(self, result: Result) -> None:
         """Record a failing run of `plan.json` or `exact.json` as the one with which replays are compared."""
-        if result.events_sha256:
-            environment = environment_of(self.saved.repeatable_plan.config) | result.environment
+        if result.provenance.events_sha256:
+            environment = environment_of(self.saved.repeatable_plan.config) | result.provenance.environment
             self.update_record(
-                events_sha256=result.events_sha256,
-                programs=result.programs,
+                events_sha256=result.provenance.events_sha256,
+                programs=result.provenance.programs,
                 environment=environment,
                 sites_digest=failpoints.sites_digest(result),
             )
@@ -234,7 +236,8 @@ class Recheck:
     def is_same_system(self, result: Result) -> bool:
         """Whether nothing suggests that a failing run has another system than the accepted failure had."""
         return not self.finding.is_accepted_by_folder or (
-            not self.has_new_options and (result.programs, result.server_version) == self._system
+            not self.has_new_options
+            and (result.provenance.programs, result.provenance.server_version) == self._system
         )
 
     def record_seeds(self, seeds: int, seconds: float) -> None:
@@ -259,7 +262,7 @@ class Recheck:
         evidence_kind = None  # the kind to whose counts this run adds
         if counts_as_trial and is_open:
             evidence_kind = kind
-            has_failed_to_start = result.valid == "unknown" and not result.ops
+            has_failed_to_start = result.valid == "unknown" and not result.totals.ops
             if not has_failed_to_start:
                 self.update_record(
                     trial_seconds=self.failure.trial_seconds | {kind.name: round(result.wall_seconds, 2)}
@@ -280,8 +283,8 @@ class Recheck:
         """Record the time and the server's version of a run, whatever it showed."""
         finding = self.finding
         finding.seconds += result.wall_seconds
-        if kind.group != "exact" and result.server_version:
-            finding.server_version = result.server_version
+        if kind.group != "exact" and result.provenance.server_version:
+            finding.server_version = result.provenance.server_version
         if is_trial:
             self._in_flight[kind.name] -= 1
             if finding.state in FAILING:  # the failure has shown already, so this trial measures its rate
@@ -327,7 +330,7 @@ class Recheck:
         plan, digest = self.saved.plan, self.failure.sites_digest
         if (
             not failpoints.named_sites(plan)
-            or result.exercise is None
+            or not result.figures[Load].load_s
             or digest == failpoints.sites_digest(result)
         ):
             return
@@ -343,7 +346,7 @@ class Recheck:
     def may_be_same_bug(self, kind: Kind, result: Result) -> bool:
         """Timing can decide whether one bug is a stale read or a lost write, so a shrunk plan must show neither."""
         is_shrunk = kind.name.startswith((trials.BEST, trials.EXACT))
-        return is_shrunk and self.failure.check == "linearizable" and self.failure.check in result.broken
+        return is_shrunk and check_kind(self.failure.check).has_model and self.failure.check in result.broken
 
     def _record_other_failure(self, kind: Kind, result: Result) -> None:
         why = f"the runs failed in a different way: {result.signature}"

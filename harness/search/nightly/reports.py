@@ -43,10 +43,11 @@ from splitbrain.harness.definition.drivers.contract import System
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.report.summary import LINE_CHARS, first_and_last
 from splitbrain.harness.report.timeline import excerpt
-from splitbrain.harness.run.checks.gaps import gaps_of
+from splitbrain.harness.run.checks.coverage.gaps import Variety, gaps_of
 from splitbrain.harness.run.checks.signature import describe
 from splitbrain.harness.search.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.search.reproduce.forms import FormName
+from splitbrain.harness.search.sweep import summary
 from splitbrain.harness.store.files import PAGE, STORY, write_atomically
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
@@ -417,18 +418,18 @@ def _with_code(text: str, advice: str) -> str:
 
 def _suite_row(campaign: SuiteCampaign) -> str:
     tally = campaign.tally
-    counts = f"{tally.seeds} | {tally.ops} | {tally.faults} | {tally.wall_seconds / 60:.1f}"
+    counts = f"{tally.seeds} | {tally.totals.ops} | {tally.totals.faults} | {tally.wall_seconds / 60:.1f}"
     return f"| `{campaign.suite.name}` | {campaign.tally.valid} | {counts} |"
 
 
 def _coverage(campaign: SuiteCampaign) -> list[str]:
-    lines = [*campaign.tally.summary().details(), *campaign.stall_trend()]
+    lines = [*summary.details(campaign.tally), *campaign.stall_trend()]
     config, heading = campaign.suite.config, f"`{campaign.suite.name}`:"
-    if not campaign.tally.exercise.profile:
+    if not campaign.tally.figures[Variety].profile:
         return [f"{heading} {_escaped('; '.join(lines))}", ""] if lines else []
     lines.append("the flags above are those of a sweep; a suite takes them as settings (docs/settings.md)")
     heading += f" workload {_code_span(short(config.workload))} on cluster `{config.cluster}`"
-    advice = " ".join(str(gap.obstacle) for gap in gaps_of(campaign.tally.exercise, is_campaign=True))
+    advice = " ".join(str(gap.obstacle) for gap in gaps_of(campaign.tally.coverage(), is_campaign=True))
     items = [f"{'  ' * line.startswith(' ')}- {_with_code(line.strip(), advice)}" for line in lines]
     return [heading, "", *items, ""]
 
@@ -510,7 +511,7 @@ def _add_seeds(suite: ET.Element, campaign: SuiteCampaign) -> None:
     if campaign.without_evidence or campaign.unclear:
         why = campaign.without_evidence or "runs without a verdict"
         _add_outcome(seeds_case, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
-    if details := campaign.tally.summary().details():
+    if details := summary.details(campaign.tally):
         ET.SubElement(seeds_case, "system-out").text = _xml("\n".join(map(_truncated, details)))
     if left_out := list(campaign.left_out()):
         _add_outcome(
@@ -620,7 +621,7 @@ def to_json(night: Night) -> dict[str, Any]:
         "suites": [
             {
                 "name": campaign.suite.name,
-                **campaign.tally.summary().to_json(),
+                **summary.to_json(campaign.tally),
                 "runs": campaign.tally.seeds,
                 "seconds": round(campaign.tally.wall_seconds, 3),
                 "first_failure_s": campaign.first_failure_s and round(campaign.first_failure_s, 3),

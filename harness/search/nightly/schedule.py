@@ -85,7 +85,7 @@ def fresh_seeds(
         # Leave time for the others' first seeds.
         share_s = budget.left_s / max(1, sum(map(needs_run, waiting)))
         task = budget.until(time.monotonic() + share_s).fitted(
-            task, is_required=needs_run(campaign), required_faults=campaign.tally.required_faults
+            task, is_required=needs_run(campaign), required_faults=campaign.tally.required.faults
         )
         runs_started[suite.name] += 1
         return campaign, task

@@ -89,8 +89,13 @@ class Triage:
         is_new, own = recheck.finding.state == "new", failure.signature_in(result)
         if not own or not (is_new or failure.other_signatures is None):
             return
-        is_recorded_run = (result.events_sha256, result.programs) == (failure.events_sha256, failure.programs)
-        signatures = result.signatures if is_new or (result.events_sha256 and is_recorded_run) else ()
+        is_recorded_run = (result.provenance.events_sha256, result.provenance.programs) == (
+            failure.events_sha256,
+            failure.programs,
+        )
+        signatures = (
+            result.signatures if is_new or (result.provenance.events_sha256 and is_recorded_run) else ()
+        )
         listed = dict(failure.other_signatures or {})
         for bug in map(result.as_bug, signatures):
             if bug.signature != own and not (rules.failures_of(bug) or rules.entry_for(bug)):

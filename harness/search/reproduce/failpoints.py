@@ -13,6 +13,7 @@ from random import Random
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.plan import Plan
+from splitbrain.harness.run.checks.coverage.targets import Sites
 from splitbrain.harness.search.subjects.base import Result
 from splitbrain.nemesis.draws import chance, pick
 from splitbrain.nemesis.plan.failpoints import CRASH_EFFECTS
@@ -28,7 +29,7 @@ def named_sites(plan: Plan) -> list[str]:
 
 
 def _sites_in(result: Result) -> dict[str, int]:
-    return result.exercise.sites if result.exercise else {}
+    return result.figures[Sites].sites
 
 
 def sites_digest(result: Result) -> str:

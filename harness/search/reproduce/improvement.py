@@ -90,7 +90,9 @@ def improve(
     if is_better:
         saved = _with_plan(admitted, name, reduction, state)
         # By its programs, a night sees whether the server has changed since the failure was accepted.
-        if result.events_sha256 and (not is_accepted or result.programs == saved.failure.programs):
+        if result.provenance.events_sha256 and (
+            not is_accepted or result.provenance.programs == saved.failure.programs
+        ):
             saved = _with_original(saved, name, result)
     else:
         saved = saved.with_state(name, state)
@@ -134,9 +136,9 @@ def _with_original(saved: Saved, name: FormName, result: Result) -> Saved:
         return saved
     failure = replace(
         saved.failure,
-        events_sha256=result.events_sha256,
-        programs=result.programs,
-        environment=environment_of(saved.repeatable_plan.config) | result.environment,
+        events_sha256=result.provenance.events_sha256,
+        programs=result.provenance.programs,
+        environment=environment_of(saved.repeatable_plan.config) | result.provenance.environment,
         sites_digest=failpoints.sites_digest(result),
     )
     return saved._replace(failure=failure)

@@ -25,6 +25,7 @@ from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.search.reproduce import trials
 from splitbrain.harness.search.reproduce.trials import Kind
 from splitbrain.harness.search.subjects.base import Task
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.nemesis.plan import amounts
 from splitbrain.nemesis.plan.composition import names_in
 from splitbrain.nemesis.plan.faults import Disk, Latency, Reorder
@@ -43,7 +44,7 @@ class Stated(NamedTuple):
 
 def kinds_of(saved_kinds: Sequence[Kind], suite_kinds: Sequence[Kind], check: str) -> list[Kind]:
     """Return the slow forms of the first of a failure's kinds that varies a saved plan on virtual time."""
-    if check != "linearizable" and check not in CHECKERS:
+    if not check_kind(check).has_model and check not in CHECKERS:
         return []
     kind = next((kind for kind in saved_kinds if kind.plan and kind.config.cluster_kind.is_traced), None)
     if kind is None or kind.plan is None or not kind.plan.faults or kind.plan.liveness is not None:

@@ -36,6 +36,7 @@ from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.model import cpu_model_of, draw, read
 from splitbrain.harness.definition.plan.run_kinds import RunKind
 from splitbrain.harness.errors import ConfigError, SplitbrainError
+from splitbrain.harness.run.checks.coverage.failover import Failovers
 from splitbrain.harness.search.reproduce import failpoints
 from splitbrain.harness.search.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.search.reproduce.forms import FormName
@@ -249,7 +250,7 @@ def _with_final_read(plan: Plan, saved: Saved) -> Plan:
 
     Only a linearizable system must answer it correctly without time to converge.
     """
-    if plan.final or saved.failure.check != "linearizable":
+    if plan.final or not check_kind(saved.failure.check).has_model:
         return plan
     return replace(plan, final=tuple(replace(op, at_us=0) for op in plan.ops if op.is_read)[-1:])
 
@@ -307,9 +308,9 @@ def new_exact_plans(original: Plan, exact: Config) -> Task:
 
 def why_harmless(plan: Plan, result: Result) -> str:
     """Return why a run of this plan could not have shown its bug; "" if it could."""
-    if plan.faults and not result.faults:
+    if plan.faults and not result.totals.faults:
         return "no fault was injected"
-    has_no_failover = result.exercise is not None and result.exercise.leader_changes == 0
+    has_no_failover = result.figures[Failovers].leader_changes == 0
     if has_no_failover and any(
         (event.failover_ms or math.inf) < event.stop_ms - event.start_ms for event in plan.faults
     ):
@@ -477,9 +478,9 @@ def is_clean(result: Result, check: str) -> bool:
     """
     if result.valid != "unknown":
         return result.valid == "valid"
-    has_input = check_kind(check).needs_no_clients or result.answered > 0
+    has_input = check_kind(check).needs_no_clients or result.totals.answered > 0
     return (
         not (result.broken or result.must_be_kept)
-        and result.checks.get(check) == result.checks.get("harness") == "valid"
+        and result.checks.get(check) == result.verdict_of(lambda kind: kind.watches_completion) == "valid"
         and has_input
     )

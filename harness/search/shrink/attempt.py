@@ -25,8 +25,8 @@ from splitbrain.harness.run.checks.failures import (
     failures_of,
     violations_of,
 )
+from splitbrain.harness.run.checks.history.linearizable import judge_run
 from splitbrain.harness.run.checks.judge import check_beside_workload
-from splitbrain.harness.run.checks.linearizable import judge_run
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.store.facts import RunRecord

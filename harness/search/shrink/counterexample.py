@@ -35,7 +35,7 @@ from splitbrain.checkers.history import paired_places
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.operations import PlannedOp
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
 from splitbrain.harness.search.shrink import edits
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.performed import as_invoked

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.run.checks.final_state import load_end_of
+from splitbrain.harness.run.checks.history.final_state import load_end_of
 from splitbrain.harness.search.shrink import edits
 from splitbrain.harness.store.cluster_facts import Cut
 from splitbrain.harness.store.failure import Failure

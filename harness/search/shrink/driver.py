@@ -28,7 +28,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from splitbrain.harness.run.checks.ddmin import ddmin_by
+from splitbrain.harness.run.checks.history.ddmin import ddmin_by
 
 Case = TypeVar("Case")
 Run = TypeVar("Run")

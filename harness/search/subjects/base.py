@@ -2,8 +2,7 @@
 
 A campaign runs many seeds. It sends a `Task` for each to a worker process and receives a `Result`, so both are plain
 data. A plan is the list of operations and faults that is drawn at random from a seed. A scenario is a user's asyncio
-test that starts its own nodes. A signature identifies a kind of failure (`harness.run.checks.signature`). Each check of
-a run is valid, invalid or unknown; the one named "harness" reports crashed nodes.
+test that starts its own nodes. A signature identifies a kind of failure (`harness.run.checks.signature`).
 
 A run on real time does not repeat, so no other run can refute what it has shown. Every command asks its `Result`:
 
@@ -16,7 +15,7 @@ A run on real time does not repeat, so no other run can refute what it has shown
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -30,8 +29,10 @@ from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.run.checks.base import Check, merged, weak_passes
-from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.run.checks.coverage.remarks import WeakPass
+from splitbrain.harness.run.checks.figures import AllFigures, Figures
 from splitbrain.harness.run.checks.guard import IS_MALFUNCTION
+from splitbrain.harness.run.checks.progress.request_counts import Requests
 from splitbrain.harness.run.checks.signature import (
     Signature,
     by_relevance,
@@ -40,7 +41,7 @@ from splitbrain.harness.run.checks.signature import (
     unknown_code,
 )
 from splitbrain.harness.search.subjects.prepare import Prepared
-from splitbrain.harness.store.check_kinds import check_kind
+from splitbrain.harness.store.check_kinds import CheckKind, check_kind
 from splitbrain.harness.store.circumstance import Circumstance
 from splitbrain.harness.store.failure import CRASH, Failure
 
@@ -64,39 +65,40 @@ _UNCHECKED = frozenset({"over-budget", "checker-error", "ambiguous-history", "un
 
 
 class Task(msgspec.Struct, frozen=True):
-    """One seed to run.
+    """One seed to run."""
 
-    Attributes:
-        prepared: the settings from which the seed draws its plan.
-        keep: store a failure in a run directory.
-        plan: run this plan instead of drawing one.
-        suite: the name of the nightly suite, which is copied to the result.
-        monitors_invariants: without the monitor a run is a third faster, and only the history can show a failure.
-        cpu_limit_s: CPU time after which a simulated run is interrupted.
-        checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
-        covered_sites: for each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
-        basic_check: the name of the basic check that this task runs, which is copied to the result.
-        known_signatures: a run with no other bugs is not run again to check that it replays exactly.
-        may_prove, harmless_suspicions: whether a valid run may be followed by a proof
-            (`harness.search.subjects.proofs`), and the kinds of suspicion that are not worth one.
-        accepted_signatures: those of the bugs that the user may have accepted. A run with no others can still pass,
-            so it is followed by a proof too.
-    """
-
+    #: The settings from which the seed draws its plan.
     prepared: Prepared
     seed: int
-    keep: bool = True
+    #: Run this plan instead of drawing one.
     plan: Plan | None = None
-    suite: str = ""
-    monitors_invariants: bool = True
-    cpu_limit_s: float | None = None
-    checks_determinism: bool = False
+    #: For each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
     covered_sites: dict[str, tuple[str, ...]] = {}
+    #: The names of its nightly suite and of its basic check, which are copied to the result.
+    suite: str = ""
     basic_check: str = ""
-    known_signatures: tuple[str, ...] = ()
+
+    # -- how it runs
+
+    #: Store a failure in a run directory.
+    keep: bool = True
+    #: Without the monitor a run is a third faster, and only the history can show a failure.
+    monitors_invariants: bool = True
+    #: CPU time after which a simulated run is interrupted.
+    cpu_limit_s: float | None = None
     deadline: Deadline | None = None
+
+    # -- which further runs may follow it
+
+    #: A scenario that passes is run twice, and is unknown if the runs differ.
+    checks_determinism: bool = False
+    #: A run with no other bugs is not run again to check that it replays exactly.
+    known_signatures: tuple[str, ...] = ()
+    #: Whether a valid run may be followed by a proof (`harness.search.subjects.proofs`), and the kinds of suspicion
+    #: that are not worth one.
     may_prove: bool = False
     harmless_suspicions: tuple[str, ...] = ()
+    #: Those of the bugs that the user may have accepted. A run with no others can still pass, so it gets a proof too.
     accepted_signatures: tuple[str, ...] = ()
 
     @property
@@ -145,78 +147,96 @@ class Bug(NamedTuple):
     circumstances: frozenset[Circumstance]
 
 
-class Result(msgspec.Struct, frozen=True):
-    """The outcome of one seed; also a line of a sweep's results file.
+class BugDetails(msgspec.Struct, frozen=True):
+    """What a failing run has beyond its first signature and the evidence of that."""
 
-    Attributes:
-        signature: see `harness.run.checks.signature`; empty if the run is valid.
-        evidence: the first lines of the checks that are not valid, the deciding one first.
-        run_dir: where the failure is stored, if it is.
-        faults: how many faults were injected.
-        recovered_ms: in a liveness test, how long the healed majority took to answer all its clients.
-        effects: for each kind of fault in the configuration, "" if it took effect, else why it did not.
-        broken: the names of the invalid checks, plus `CRASH` if a node crashed.
-        checks: the verdict of each check; empty if all are valid.
-        answered: how many operations succeeded.
-        properties: for each `splitbrain.sometimes` that the program reached, whether it ever held.
-        other_signatures: those of the further bugs that the run shows.
-        command: for a seed that is not valid, the command line that repeats it.
-        server_version: see `System.server_version`.
-        exercise: what the run put to the test, such as failovers (`harness.run.checks.exercise`). For a scenario it
-            has only the exits of nodes that do not count as failures.
-        programs: for a failure on a virtual cluster, the digest of each image and program.
-        events_sha256: for a failure on virtual time, the digest of the history without its header.
-        environment: for such a failure, what its cluster has recorded of the machine.
-        basic_check: the name of the basic check, if the run is one. It then does not count as a seed.
-        warnings: for a pass, why it is weak.
-        code: why the run is unknown (`checkers.verdict.unknown`); else empty.
-        never_succeeded: the number of attempts of each kind of operation that never succeeded.
-        circumstances: for a failure of a cluster, those of each signature.
-        remainder: for a failure, the result of the checks that show no bug, unless that is valid.
-        other_evidence: for a failure of a cluster, the `evidence` of each of the other signatures.
-        cause: why a checker of the history gave no verdict; the first line of `evidence` then only names it.
-        is_unreached: its deadline came before its situation arose, or before the end that the user gave. Unless it has
-            failed, it counts for nothing.
-        cut: if its deadline has cut it, when: such as "after 12.0 of 25 s".
-        checker_error: if the user's checker or model has raised or broken its contract, the message with its traceback.
-        latency_ms: for the basic check without faults, the percentiles of its operations.
-    """
+    #: Those of the further bugs that the run shows; for a cluster, also the evidence of each.
+    other_signatures: tuple[str, ...] = ()
+    other_evidence: dict[str, tuple[str, ...]] = {}
+    #: For a cluster, those of each signature.
+    circumstances: dict[str, tuple[Circumstance, ...]] = {}
+
+
+class Totals(Figures, frozen=True):
+    """The size of a run, or of many."""
+
+    ops: int = 0
+    #: The operations that succeeded.
+    answered: int = 0
+    #: The faults that were injected.
+    faults: int = 0
+    sim_seconds: float = 0.0
+
+    @classmethod
+    def of(cls, ops: Sequence[Op], faults: int, sim_seconds: float) -> Totals:
+        types = [op.type for op in ops if isinstance(op.process, int)]
+        return cls(types.count("invoke"), types.count("ok"), faults, sim_seconds)
+
+
+class Provenance(msgspec.Struct, frozen=True):
+    """What a run has tested, by which a later run can tell whether it is the same."""
+
+    #: See `System.server_version`.
+    server_version: str | None = None
+    #: For a failure on a virtual cluster, the digest of each image and program.
+    programs: dict[str, str] = {}
+    #: For a failure on virtual time, the digest of its events, and what its cluster has recorded of the machine.
+    events_sha256: str = ""
+    environment: dict[str, str] = {}
+
+
+class Cut(msgspec.Struct, frozen=True):
+    """What a deadline has done to a run."""
+
+    #: Such as "after 12.0 of 25 s"; "" if the run was not cut.
+    when: str = msgspec.field(name="cut", default="")
+    #: It came before the run's situation arose, or before the end that the user gave. Only a failure then counts.
+    is_unreached: bool = False
+
+
+class Result(msgspec.Struct, frozen=True):
+    """The outcome of one seed. `result_json` makes it a line of a sweep's results file."""
 
     seed: int
     valid: Validity
+
+    # -- why it is not valid
+
+    #: See `harness.run.checks.signature`.
     signature: str = ""
+    #: The first lines of the checks that are not valid, the deciding one first.
     evidence: tuple[str, ...] = ()
-    run_dir: str | None = None
-    ops: int = 0
-    faults: int = 0
-    sim_seconds: float = 0.0
-    wall_seconds: float = 0.0
-    recovered_ms: float | None = None
-    suite: str = ""
-    effects: dict[str, str] = {}
-    broken: tuple[str, ...] = ()
-    checks: dict[str, Validity] = {}
-    answered: int = 0
-    properties: dict[str, bool] = {}
-    other_signatures: tuple[str, ...] = ()
-    command: str = ""
-    server_version: str | None = None
-    exercise: Exercise | None = None
-    programs: dict[str, str] = {}
-    events_sha256: str = ""
-    environment: dict[str, str] = {}
-    basic_check: str = ""
-    warnings: tuple[str, ...] = ()
+    #: Why it is unknown (`checkers.verdict.unknown`).
     code: str = ""
-    never_succeeded: dict[str, int] = {}
-    circumstances: dict[str, tuple[Circumstance, ...]] = {}
-    remainder: Result | None = None
-    other_evidence: dict[str, tuple[str, ...]] = {}
+    #: Why a checker of the history gave no verdict; the first line of `evidence` then only names it.
     cause: str = ""
-    is_unreached: bool = False
-    cut: str = ""
+    #: If the user's checker or model has raised or broken its contract, the message with its traceback.
     checker_error: tuple[str, ...] = ()
-    latency_ms: dict[str, float] = {}
+    #: The verdict of each check; empty if all are valid.
+    checks: dict[str, Validity] = {}
+    #: The names of the invalid checks, plus `CRASH` if a node crashed.
+    broken: tuple[str, ...] = ()
+    bug_details: BugDetails = BugDetails()
+    #: For a failure, the result of the checks that show no bug, unless that is valid.
+    remainder: Result | None = None
+
+    # -- which run it is
+
+    suite: str = ""
+    #: The name of the basic check, if the run is one. It then does not count as a seed.
+    basic_check: str = ""
+    #: Where the run is stored, if it is.
+    run_dir: str | None = None
+    #: For a seed that is not valid, the command line that repeats it.
+    command: str = ""
+    provenance: Provenance = Provenance()
+
+    # -- what it has cost, and shown
+
+    wall_seconds: float = 0.0
+    totals: Totals = Totals()
+    cut: Cut = Cut()
+    figures: AllFigures = msgspec.field(default_factory=AllFigures)
 
     def labelled(self, task: Task) -> Result:
         """Return the result with the suite and the basic check of its task."""
@@ -224,9 +244,9 @@ class Result(msgspec.Struct, frozen=True):
 
     @property
     def bugs(self) -> list[Bug]:
-        """The bugs that the run shows, the deciding one first. A results file has them in five fields."""
-        evidence = self.other_evidence | {self.signature: self.evidence}
-        texts = (self.signature, *self.other_signatures) if self.is_failure else ()
+        """The bugs that the run shows, the deciding one first."""
+        evidence = self.bug_details.other_evidence | {self.signature: self.evidence}
+        texts = (self.signature, *self.bug_details.other_signatures) if self.is_failure else ()
         return [Bug(text, evidence.get(text, self.evidence), self.circumstances_of(text)) for text in texts]
 
     @property
@@ -248,13 +268,12 @@ class Result(msgspec.Struct, frozen=True):
         """Return the result with this one of its signatures first."""
         others = {bug.signature: bug.evidence for bug in self.bugs}
         own = others.pop(signature, self.evidence)
-        return msgspec.structs.replace(
-            self, signature=signature, evidence=own, other_signatures=tuple(others), other_evidence=others
-        )
+        details = BugDetails(tuple(others), others, self.bug_details.circumstances)
+        return msgspec.structs.replace(self, signature=signature, evidence=own, bug_details=details)
 
     def circumstances_of(self, signature: str) -> frozenset[Circumstance]:
-        of_run = Circumstance.AFTER_FAULT if self.faults else Circumstance.NO_FAULT
-        return frozenset(self.circumstances.get(signature, (of_run,)))
+        of_run = Circumstance.AFTER_FAULT if self.totals.faults else Circumstance.NO_FAULT
+        return frozenset(self.bug_details.circumstances.get(signature, (of_run,)))
 
     def excused(self) -> Result:
         """Return the result of a run whose bugs are all accepted. If that is valid, `broken` still names them."""
@@ -262,7 +281,7 @@ class Result(msgspec.Struct, frozen=True):
         fields = (
             "valid",
             "signature",
-            "other_signatures",
+            "bug_details",
             "evidence",
             "cause",
             "checks",
@@ -271,16 +290,25 @@ class Result(msgspec.Struct, frozen=True):
             "remainder",
         )
         excused = msgspec.structs.replace(self, **{field: getattr(rest, field) for field in fields})
-        if self.is_cut_short and self.exercise is not None:
+        if excused.valid == "valid":
+            excused = excused.with_figures(WeakPass, warnings=())
+        if self.is_cut_short:
             # If the accepted bug took a node out of service, its errors do not show that a kind of request is broken.
-            exercise = msgspec.structs.replace(self.exercise, isolated_errors={})
-            return msgspec.structs.replace(excused, exercise=exercise)
+            excused = excused.with_figures(Requests, isolated_errors={})
         return excused
+
+    def with_figures(self, cls: type[Figures], **changes: Any) -> Result:
+        return msgspec.structs.replace(self, figures=self.figures.replace(cls, **changes))
+
+    def verdict_of(self, has_trait: Callable[[CheckKind], bool]) -> Validity | None:
+        """Return the verdict of the check with a trait; None if the run has no such check, or is valid."""
+        return next((valid for name, valid in self.checks.items() if has_trait(check_kind(name))), None)
 
     @property
     def is_cut_short(self) -> bool:
         """Whether a bug kept the run from testing all of its plan."""
-        return "stopped" in self.checks or any(check_kind(name).cuts_run_short for name in self.broken)
+        was_stopped = self.verdict_of(lambda kind: kind.marks_early_stop) is not None
+        return was_stopped or any(check_kind(name).cuts_run_short for name in self.broken)
 
     @property
     def is_failure(self) -> bool:
@@ -305,18 +333,15 @@ class Result(msgspec.Struct, frozen=True):
     @property
     def is_counted(self) -> bool:
         """Whether it is among the runs that give a campaign its verdict."""
-        return self.is_failure or not (self.is_unreached or self.is_starved)
+        return self.is_failure or not (self.cut.is_unreached or self.is_starved)
 
     @property
     def is_thin(self) -> bool:
-        """Whether the run is unknown only because it tested too little.
-
-        Some kind of operation never succeeded (the check "stats"), or there was an outage ("availability").
-        """
+        """Whether the run is unknown only because it tested too little: too few of its operations succeeded."""
         if self.is_starved:
             return False
-        not_valid = {name for name, valid in self.checks.items() if valid != "valid"}
-        return self.valid == "unknown" and bool(not_valid) and not_valid <= {"stats", "availability"}
+        not_valid = [check_kind(name) for name, valid in self.checks.items() if valid != "valid"]
+        return self.valid == "unknown" and bool(not_valid) and all(kind.makes_run_thin for kind in not_valid)
 
     @property
     def reason(self) -> str:
@@ -394,7 +419,11 @@ def with_digest(result: Result, ops: Sequence[Op]) -> Result:
     """Add the digest of a failing run's events."""
     if not result.is_failure:
         return result
-    return msgspec.structs.replace(result, events_sha256=hashlib.sha256(_encoded(ops)).hexdigest())
+    return with_provenance(result, events_sha256=hashlib.sha256(_encoded(ops)).hexdigest())
+
+
+def with_provenance(result: Result, **changes: Any) -> Result:
+    return msgspec.structs.replace(result, provenance=msgspec.structs.replace(result.provenance, **changes))
 
 
 class Subject(Protocol):
@@ -424,11 +453,11 @@ class Subject(Protocol):
         """
 
 
-def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
-    """Reduce the checks of a run to a result; the caller adds the counts and durations."""
+def result_of(seed: int, checks: Sequence[Check], system: str, figures: Iterable[Figures] = ()) -> Result:
+    """Reduce the checks and the figures of a run to a result; the caller adds the totals."""
     verdict = merged(checks)
     if verdict == "valid":
-        return Result(seed, verdict, warnings=weak_passes(checks))
+        return Result(seed, verdict, figures=AllFigures(*figures, WeakPass(weak_passes(checks))))
 
     evidence: list[str] = []
     failing = by_relevance(checks)
@@ -447,14 +476,8 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
             cause = first.lines[1].strip()
 
     broken = [short(check.name) for check in checks if check.valid == "invalid"]
-    if any(check.name == "harness" and check.shows_bug for check in checks):
+    if any(check_kind(check.name).watches_completion and check.shows_bug for check in checks):
         broken.append(CRASH)
-
-    never_succeeded = {}
-    for check in checks:
-        if check.name == "stats":
-            never_succeeded = check.details.get("never_succeeded", {})
-            break
 
     result = Result(
         seed,
@@ -463,9 +486,9 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
         evidence=tuple(evidence),
         cause=cause,
         broken=tuple(broken),
-        other_signatures=signatures(checks, system)[1:],
+        bug_details=BugDetails(signatures(checks, system)[1:]),
         code=unknown_code(checks),
-        never_succeeded=never_succeeded,
+        figures=AllFigures(*figures),
         checker_error=next((check.lines for check in checks if check.details.get(IS_MALFUNCTION)), ()),
         checks={short(check.name): Validity(check.valid) for check in checks},
     )
@@ -487,18 +510,10 @@ def _without_bug(check: Check, *, is_cut_short: bool) -> Check:
     or observations that were made and not checked.
     """
     rest = check.unexamined if check.shows_bug else check
-    if rest is None or (is_cut_short and rest.name != "stats" and rest.code not in _UNCHECKED):
+    if rest is None:
         return Check(check.name, "valid")
-    return rest
-
-
-def effects_of(kinds: Sequence[str], checks: Sequence[Check]) -> dict[str, str]:
-    """Return `Result.effects` for these kinds of fault."""
-    why_no_effect: Mapping[str, str] = {}
-    for check in checks:
-        if check.name == "faults":  # it has no details if it crashed, and then no effect is known
-            why_no_effect = check.details.get("without_effect", dict.fromkeys(kinds, "its check crashed"))
-    return {kind: why_no_effect.get(kind, "") for kind in kinds}
+    stands = check_kind(rest.name).explains_no_success or rest.code in _UNCHECKED
+    return Check(check.name, "valid") if is_cut_short and not stands else rest
 
 
 def error_result(task: Task, message: str) -> Result:

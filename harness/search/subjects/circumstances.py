@@ -18,10 +18,11 @@ from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles, Role
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.failures import evidence_of
-from splitbrain.harness.run.checks.linearizable import ModelCheck
+from splitbrain.harness.run.checks.history.linearizable import ModelCheck
 from splitbrain.harness.run.checks.signature import Signature
 from splitbrain.harness.search.subjects.base import CRASH_SIGNATURE, EVIDENCE_LINES, Result
 from splitbrain.harness.search.subjects.lost_values import are_values_lost
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.circumstance import Circumstance
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.node_events import NodeEvent, leaderships
@@ -43,7 +44,8 @@ def with_circumstances(
     ]
     roles, calm_until_s = NodeRoles(ops, events), _calm_until_s(ops, events)
     has_one_bug = len(result.by_bug()) == 1
-    is_echoed = {"linearizable", "revisions"} <= {*result.broken}
+    broken = [check_kind(name) for name in result.broken]
+    is_echoed = any(kind.has_model for kind in broken) and any(kind.checks_revisions for kind in broken)
     of_updates = _anomalies_of_updates(checks, symptoms, ops, events) if is_echoed else []
 
     def of_symptom(symptom: Failure) -> Iterator[Circumstance]:
@@ -65,29 +67,31 @@ def with_circumstances(
         for symptom in filter(Signature.parse(signature).names, symptoms):
             yield from of_symptom(symptom)
 
-    return replace(
-        result,
+    details = replace(
+        result.bug_details,
         circumstances={text: tuple(sorted(set(of_signature(text)))) for text in result.signatures},
         other_evidence={
             text: lines
-            for text in result.other_signatures
+            for text in result.bug_details.other_signatures
             if (lines := _evidence(Signature.parse(text), checks))
         },
     )
+    return replace(result, bug_details=details)
 
 
 def _anomalies_of_updates(
     checks: Sequence[Check], symptoms: Sequence[Failure], ops: Sequence[Op], events: Sequence[NodeEvent]
 ) -> list[tuple[str, str]]:
     """If only reads violate the model, return the anomalies of revisions that remain without any read."""
-    names = {symptom.anomaly for symptom in symptoms if symptom.check == "linearizable"}
+    names = {symptom.anomaly for symptom in symptoms if check_kind(symptom.check).has_model}
     if not names <= {STALE_READ, NEVER_WRITTEN, TORN_SCAN} or (
         STALE_READ in names and are_values_lost(checks, ops, events)
     ):
         return []
     history = History.of(ops)
     reads = {o.invoke_index for o in history.operations if o.f in (*READS, SCAN) or o.status == "mismatch"}
-    return [("revisions", name) for name in check_revisions(without_observations(history, reads)).anomalies]
+    verdict = check_revisions(without_observations(history, reads))
+    return [(verdict.checker, name) for name in verdict.anomalies]
 
 
 def _evidence(signature: Signature, checks: Sequence[Check]) -> tuple[str, ...]:
@@ -102,7 +106,7 @@ def _evidence(signature: Signature, checks: Sequence[Check]) -> tuple[str, ...]:
 
 def _role_of(symptom: Failure, roles: NodeRoles) -> Iterator[Circumstance]:
     """Yield the role of the node that gave a wrong answer, which only the check of a model identifies."""
-    role = roles.of_failure(symptom) if symptom.check == "linearizable" else None
+    role = roles.of_failure(symptom) if check_kind(symptom.check).has_model else None
     if role in (Role.LEADER, Role.OLD_LEADER):
         yield Circumstance.LEADER
     elif role is Role.OTHER and not roles.is_near_election(symptom.time_ns / 1e9):

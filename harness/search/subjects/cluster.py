@@ -13,9 +13,8 @@ from __future__ import annotations
 import copy
 import dataclasses
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -23,14 +22,9 @@ from splitbrain.checkers import read_history
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.definition.config.deadline import Deadline
-from splitbrain.harness.definition.config.obstacles import (
-    TOO_FEW_SEEDS,
-    omit,
-)
-from splitbrain.harness.definition.config.requirements import fault_kinds
 from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.definition.plan.requests import WORKLOAD_SETTINGS
+from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.run_kinds import kinds_of_seeds
 from splitbrain.harness.definition.plan.run_table import ROWS
 from splitbrain.harness.errors import (
@@ -42,33 +36,36 @@ from splitbrain.harness.errors import (
 )
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.report.artifacts import present, save_contents
-from splitbrain.harness.run.checks import exercise
-from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.coverage.gaps import Variety
 from splitbrain.harness.run.checks.failures import failures_of
+from splitbrain.harness.run.checks.history import online
+from splitbrain.harness.run.checks.nodes.quorums import QuorumWrites
+from splitbrain.harness.run.checks.progress.load import Latency
 from splitbrain.harness.run.checks.signature import Signature
-from splitbrain.harness.run.execute import Execution, execute, online_check
+from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import Prefixed, Progress, QuietProgress
 from splitbrain.harness.search.subjects import proofs
 from splitbrain.harness.search.subjects.base import (
+    Cut,
+    Provenance,
     Reduction,
     Rerun,
     Result,
     StoredRun,
     Task,
-    effects_of,
+    Totals,
     result_of,
     with_digest,
+    with_provenance,
 )
 from splitbrain.harness.search.subjects.circumstances import with_circumstances
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.subjects.settings import rerun_command
 from splitbrain.harness.search.subjects.stored_failures import note_stored
-from splitbrain.harness.search.subjects.variation import NARROWING_SETTINGS
 from splitbrain.harness.store import contents, files, node_events, store
-from splitbrain.harness.store.check_kinds import CALIBRATION
+from splitbrain.harness.store.check_kinds import CALIBRATION, CheckKind, check_kind
 from splitbrain.harness.store.divergence import events_of, events_sha256
-from splitbrain.harness.store.ending import BUDGET_CHECK
 from splitbrain.harness.store.quorums import Suspicion
 
 
@@ -88,7 +85,7 @@ class ClusterSubject:
 
     def validate(self, plan: Plan) -> None:
         """Reject a plan that this cluster or machine cannot perform."""
-        online_check(plan)  # raises if the plan asks for an online check that is impossible
+        online.checker_for(plan, resolve(plan.config))  # raises if the plan asks for one that is impossible
         clusters.check(plan)
 
     def run(self, task: Task) -> Result:
@@ -170,7 +167,7 @@ class ClusterSubject:
     def _record(
         self, plan: Plan, run_dir: Path, progress: Progress, deadline: Deadline | None = None
     ) -> Execution:
-        return execute(plan, run_dir, progress, live=self._generator, deadline=deadline)
+        return execute(plan, resolve(plan.config), run_dir, progress, live=self._generator, deadline=deadline)
 
     def _record_rerun(
         self, plan: Plan, run_dir: Path, progress: Progress, deadline: Deadline | None = None
@@ -191,7 +188,7 @@ class ClusterSubject:
             execution = record(plan, run_dir, QuietProgress(), task.deadline)
             result = _result_of_task(execution, task)
             proof_plans = _proofs_of(execution, task) if task.may_pass(result) else {}
-            is_unexplained = result.valid == "unknown" and not result.is_unreached
+            is_unexplained = result.valid == "unknown" and not result.cut.is_unreached
             if (task.keep and (result.must_be_kept or is_unexplained)) or _is_only_evidence(result, task):
                 self._keep(plan, execution, task, result)
             else:
@@ -202,8 +199,8 @@ class ClusterSubject:
         # A proof takes about as long as its run, and would show nothing if a deadline cut it short.
         deadline, run_s = task.deadline, time.monotonic() - started_s
         if deadline and not deadline.is_required and 2 * run_s > deadline.seconds:
-            cut = result.cut or "before the second run that its suspect responses call for"
-            return replace(result, cut=cut, is_unreached=result.is_unreached or bool(task.basic_check))
+            when = result.cut.when or "before the second run that its suspect responses call for"
+            return replace(result, cut=Cut(when, result.cut.is_unreached or bool(task.basic_check)))
         return self._with_proofs(result, proof_plans, task)
 
     def _keep(self, plan: Plan, execution: Execution, task: Task, result: Result) -> None:
@@ -221,7 +218,6 @@ class ClusterSubject:
 
         Return the result that shows most, with the figures of the original run. Only its directory stays.
         """
-        assert result.exercise is not None, "a run with suspects has clients"
         started_s = time.monotonic()
         kept = result
         harmless: dict[str, int] = {}
@@ -241,8 +237,8 @@ class ClusterSubject:
             if not proof.is_failure:
                 break
         proofs_s = round(time.monotonic() - started_s, 3)
-        figures = replace(result.exercise, proofs_s=proofs_s, harmless_proofs=harmless)
-        return replace(kept, exercise=figures, cut=result.cut)
+        figures = result.figures.replace(QuorumWrites, proofs_s=proofs_s, harmless_proofs=harmless)
+        return replace(kept, figures=figures, cut=replace(kept.cut, when=result.cut.when))
 
 
 def _is_only_evidence(result: Result, task: Task) -> bool:
@@ -253,11 +249,11 @@ def _is_only_evidence(result: Result, task: Task) -> bool:
 
 def _result_of_task(execution: Execution, task: Task) -> Result:
     """Return the result of a stored run, with all that a campaign needs to count and to group it."""
-    result = _with_kinds(_with_command(summarize_in_full(execution), execution.plan, task), task)
-    if task.deadline and BUDGET_CHECK in execution.results.checks:
-        result = replace(result, cut=_when_cut(execution.plan), is_unreached=_is_unreached(result, task))
+    result = _with_kind(_with_command(summarize_in_full(execution), execution.plan, task), task)
+    if task.deadline and any(check_kind(check.name).marks_deadline for check in execution.checks):
+        result = replace(result, cut=Cut(_when_cut(execution.plan), _is_unreached(result, task)))
     if task.basic_check == NO_FAULTS_CHECK:
-        result = replace(result, latency_ms=execution.results.latency_ms)
+        result = result.with_figures(Latency, latency_ms=execution.results.latency_ms)
     return result
 
 
@@ -271,7 +267,7 @@ def summarize_in_full(execution: Execution) -> Result:
     result = with_circumstances(result, execution.checks, execution.results.failures or (), ops, events)
     if execution.plan.config.repeatability == "statistical":
         return result
-    return replace(
+    return with_provenance(
         result,
         events_sha256=events_sha256(execution.run_dir),
         environment=execution.results.facts.environment,
@@ -283,7 +279,7 @@ def measurement_as_task(execution: Execution, suite: str = "") -> tuple[Task, Re
     plan = execution.plan
     task = Task(Prepared(plan.config), plan.seed, plan=plan, suite=suite, basic_check=CALIBRATION)
     # Its plan has the same faults under a regular load, so a replay has another history.
-    return task, replace(_result_of_task(execution, task), events_sha256="").labelled(task)
+    return task, with_provenance(_result_of_task(execution, task), events_sha256="").labelled(task)
 
 
 def _proofs_of(execution: Execution, task: Task) -> dict[Suspicion, Plan]:
@@ -303,24 +299,14 @@ def _proofs_of(execution: Execution, task: Task) -> dict[Suspicion, Plan]:
 
 def summarize(execution: Execution) -> Result:
     """Reduce a stored run to its result."""
-    results = execution.results
+    results, facts = execution.results, execution.results.facts
     return replace(
-        _result_of(execution.plan, execution.checks),
+        result_of(
+            execution.plan.seed, execution.checks, execution.plan.config.system, execution.coverage.figures
+        ),
         run_dir=str(execution.run_dir),
-        ops=results.ops,
-        answered=results.ok,
-        faults=results.faults,
-        sim_seconds=results.sim_seconds,
-        properties=results.facts.sometimes,
-        server_version=results.facts.server_version,
-        programs={} if results.valid is True else results.facts.programs,
-    )
-
-
-def _result_of(plan: Plan, checks: Sequence[Check]) -> Result:
-    result = result_of(plan.seed, checks, plan.config.system)
-    return replace(
-        result, effects=effects_of(fault_kinds(plan.config), checks), exercise=exercise.of_checks(checks)
+        totals=Totals(results.ops, results.ok, results.faults, results.sim_seconds),
+        provenance=Provenance(facts.server_version, {} if results.valid is True else facts.programs),
     )
 
 
@@ -338,40 +324,28 @@ def _when_cut(plan: Plan) -> str:
     return f"after {plan.load_end_ms / 1000:.1f} of {plan.config.time_limit_s:g} s"
 
 
+def _marks_deadline(kind: CheckKind) -> bool:
+    return kind.marks_deadline
+
+
 def _is_unreached(result: Result, task: Task) -> bool:
     """Whether the deadline came too early for a verdict, for the given length, or for a basic check's situation."""
     rest = result.excused() if result.is_failure else result
-    if rest.valid == "unknown" and rest.checks.get(BUDGET_CHECK) == "valid":
+    if rest.valid == "unknown" and rest.verdict_of(_marks_deadline) == "valid":
         return False  # more time would not have removed the reason
-    if task.has_given_length or result.checks.get(BUDGET_CHECK) == "unknown":
+    if task.has_given_length or result.verdict_of(_marks_deadline) == "unknown":
         return True
-    if task.basic_check and result.exercise and task.may_pass(result):
-        return not all(map(result.exercise.situations.get, ROWS[task.basic_check].situations))
+    if task.basic_check and task.may_pass(result):
+        return not all(map(result.figures[Variety].situations.get, ROWS[task.basic_check].situations))
     return False
 
 
-def _with_kinds(result: Result, task: Task) -> Result:
-    """Add the kind of run that a seed of a search was, and the kinds that it leaves out."""
-    if result.exercise is None or task.plan is not None or task.basic_check:
+def _with_kind(result: Result, task: Task) -> Result:
+    """Count the kind of run that a seed of a search was."""
+    if task.prepared.variation != "search" or task.plan is not None or task.basic_check:
         return result
-    sweep, seeds, skipped = task.prepared.sweep(), {}, {}
-    if task.prepared.variation == "search":
-        kinds = kinds_of_seeds(sweep)
-        seeds = {kind.name: 1 for kind in kinds if kind.has(task.seed)}
-        skipped = {kind.name: kind.why_skipped or TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds}
-        narrowing = sweep.why_chosen(*NARROWING_SETTINGS)
-    elif task.prepared.variation == "swarm":
-        narrowing = omit("--swarm is given", "--swarm")
-    else:
-        narrowing = omit("all seeds have the same settings", "--as-stated")
-    changes: dict[str, Any] = {
-        "kinds": seeds,
-        "skipped": skipped,
-        "narrowing": narrowing if result.exercise.profile else None,
-    }
-    if task.prepared.variation != "search" or not WORKLOAD_SETTINGS.isdisjoint(task.prepared.explicit):
-        changes["sweep_workloads"] = ()  # no seed draws another workload
-    return replace(result, exercise=replace(result.exercise, **changes))
+    kinds = kinds_of_seeds(task.prepared.sweep())
+    return result.with_figures(Variety, kinds={kind.name: 1 for kind in kinds if kind.has(task.seed)})
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:
@@ -381,22 +355,17 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
         if not task.monitors_invariants:
             cluster.watch_nothing()
 
-    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s, online=online_check(plan))
-    checks, ops, record = run.checks(), run.recorder.ops, run.record
-    result = with_digest(_result_of(plan, checks), ops)
+    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s, checks_online=True)
+    checks, figures = run.judge()
+    ops, record = run.recorder.ops, run.record
+    result = with_digest(result_of(plan.seed, checks, plan.config.system, figures), ops)
     if (disputed := next((check for check in checks if check.is_disagreement), None)) is not None:
         # Two checkers contradict each other, which is our own bug. Storing the run normally raises this error too, and
         # names the run directory; the `raise` below is for when the run could not be stored.
         _, problems = _store_failure(plan, task, result.valid)
         raise DisagreementError("; ".join([disputed.details["cause"], *problems]))
-    recovered_ns = record.liveness.recovered_ns if record.liveness is not None else None
     result = replace(
-        _with_command(result, plan, task),
-        ops=sum(op.type == "invoke" and isinstance(op.process, int) for op in ops),
-        answered=run.recorder.count("ok"),
-        faults=sum(fault.started_ns is not None for fault in record.faults),
-        sim_seconds=record.end_ns / 1e9,
-        recovered_ms=None if recovered_ns is None else round(recovered_ns / 1e6, 3),
+        _with_command(result, plan, task), totals=Totals.of(ops, record.injected_count, record.end_ns / 1e9)
     )
     if result.is_failure:
         result = with_circumstances(result, checks, failures_of(checks, ops, record), ops, record.events)
@@ -413,7 +382,9 @@ def _store_failure(plan: Plan, task: Task, verdict: Valid) -> tuple[str | None, 
         run_dir = None
         try:
             run_dir = store.create(Path(plan.config.store), plan)
-            execution = execute(plan, run_dir, QuietProgress()).explained(task.choices())
+            execution = execute(plan, resolve(plan.config), run_dir, QuietProgress()).explained(
+                task.choices()
+            )
         except SetupError as error:
             if run_dir is not None:
                 store.discard(run_dir)

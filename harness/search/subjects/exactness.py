@@ -19,7 +19,7 @@ from msgspec.structs import asdict, replace
 from splitbrain.checkers import read_history
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.report.artifacts import save_contents
-from splitbrain.harness.run.checks.disk import has_strict_only_loss
+from splitbrain.harness.run.checks.nodes.disk import has_strict_only_loss
 from splitbrain.harness.run.checks.signature import signatures
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import Execute, rerun

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -38,16 +38,18 @@ from splitbrain.harness.definition.drivers.capabilities import KILLS
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.definition.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
+from splitbrain.harness.run.checks.coverage.failover import Failovers
 from splitbrain.harness.run.checks.design import has_fixed_primary
-from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.run.checks.figures import AllFigures
+from splitbrain.harness.run.checks.progress.load import Latency
 from splitbrain.harness.search.subjects.code_version import PlanCode
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.scope import Scope, scope_of
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
 if TYPE_CHECKING:
-    from splitbrain.harness.run.calibration import Measurement
     from splitbrain.harness.run.execute import Execution
+    from splitbrain.harness.run.probes.calibration import Measurement
 
 Log = Callable[[str], object]
 
@@ -298,14 +300,14 @@ def _observe_healthy_cluster(choices: Choices, log: Log, *, is_campaign: bool) -
             choices.propose(MEASURED, leaderless=measured.all_lead)
 
 
-def needs_no_measurement(config: Config, figures: Exercise | None, latency_ms: Mapping[str, float]) -> bool:
+def needs_no_measurement(config: Config, figures: AllFigures) -> bool:
     """Whether a pass without faults has shown that `_observe_healthy_cluster` would change nothing.
 
     Even with one operation after another, such a system would keep up with any rate that a measurement could propose.
     """
-    if figures is None or not latency_ms:
+    if not (latency_ms := figures[Latency].latency_ms):
         return False
-    if has_leader(config) and figures.leader_changes is None:  # all nodes claimed to lead
+    if has_leader(config) and figures[Failovers].leader_changes is None:  # all nodes claimed to lead
         return False
     is_quick = latency_ms["p90"] <= 1000 / (RATE_SHARE * config.rate_hz)
     return is_quick and latency_ms["max"] <= config.op_timeout_ms
@@ -326,8 +328,8 @@ def draws_restart(choices: Choices, seed: int) -> bool:
 
 def _limit_to_capacity(choices: Choices, measured: Measurement, log: Log) -> None:
     """Lower a rate that cannot be reached, and raise a timeout that is missed without a fault; or say so."""
-    from splitbrain.harness.run.calibration import TIMEOUT_MARGIN  # noqa: PLC0415 - loaded only for real nodes
-    from splitbrain.harness.run.checks.overload import BUSY_SHARE_MIN  # noqa: PLC0415
+    from splitbrain.harness.run.checks.progress.overload import BUSY_SHARE_MIN  # noqa: PLC0415
+    from splitbrain.harness.run.probes.calibration import TIMEOUT_MARGIN  # noqa: PLC0415 - loaded only for real nodes
 
     config, explicit = choices.config, choices.explicit
     if (capacity := measured.capacity) is None or config.workload not in PROMPT_WORKLOADS:
@@ -366,7 +368,7 @@ def _measure(
     assert adapter is not None, "see `_can_measure`"
     from splitbrain.harness.clusters.real.host import measurement_cache  # noqa: PLC0415 - loaded only for real nodes
     from splitbrain.harness.report.artifacts import present  # noqa: PLC0415
-    from splitbrain.harness.run import calibration  # noqa: PLC0415
+    from splitbrain.harness.run.probes import calibration  # noqa: PLC0415
 
     # Faults that the user named are validated now, rather than after a minute of measuring.
     clusters.check(

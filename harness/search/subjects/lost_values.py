@@ -43,7 +43,8 @@ from splitbrain.checkers.linear.anomalies import LOST_WRITE, RESURRECTED, STALE_
 from splitbrain.checkers.models import Register
 from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.linearizable import ModelCheck
+from splitbrain.harness.run.checks.history.linearizable import ModelCheck
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.node_events import NodeEvent, leaderships
 
@@ -123,7 +124,7 @@ def are_values_lost(checks: Sequence[Check], ops: Sequence[Op], events: Sequence
 
     # Rule 2: each key needs one stale read that only a loss explains.
     is_single_node = len({event.node for event in events}) == 1
-    has_diverged = any(check.shows_bug and check.name in ("invariants", "replicas") for check in checks)
+    has_diverged = any(check.shows_bug and check_kind(check.name).shows_divergence for check in checks)
     disruptions_ns = _times_of_faults_and_elections(ops, events)
 
     def only_loss_explains(stale_read: _StaleRead) -> bool:

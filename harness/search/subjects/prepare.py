@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.definition.plan import Plan
     from splitbrain.harness.definition.plan.run_kinds import RunKind
     from splitbrain.harness.definition.plan.sweep import Sweep
-    from splitbrain.harness.run.checks.exercise import Exercise
+    from splitbrain.harness.run.checks.figures import AllFigures
     from splitbrain.harness.run.execute import Execution
 
 #: A run must meet the requirements on faults alone, and a campaign with all its seeds together. A draft leaves them
@@ -123,11 +123,11 @@ class Prepared(msgspec.Struct, frozen=True):
         check = self._limited(configure_check(self.sweep(), name, seed))
         return Prepared(check.config, self.explicit, fit=Fit(check.reasons), kind=name)
 
-    def needs_no_measurement(self, figures: Exercise | None, latency_ms: Mapping[str, float]) -> bool:
+    def needs_no_measurement(self, figures: AllFigures) -> bool:
         """Whether a pass without faults, with these results, has shown that the declared times and the defaults fit."""
         from splitbrain.harness.search.subjects import fitting  # noqa: PLC0415 - see the module
 
-        return fitting.needs_no_measurement(self.config, figures, latency_ms)
+        return fitting.needs_no_measurement(self.config, figures)
 
     def config_of(self, seed: int) -> Config:
         """Return the settings of a seed."""

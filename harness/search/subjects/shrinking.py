@@ -24,9 +24,9 @@ from splitbrain.harness.report.timeline.observer import ClusterObserver, logged_
 from splitbrain.harness.run.checks import report
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.failures import evidence_of
-from splitbrain.harness.run.checks.linearizable import ModelCheck
+from splitbrain.harness.run.checks.history.linearizable import ModelCheck
+from splitbrain.harness.run.checks.history.workload import check_workload
 from splitbrain.harness.run.checks.signature import Signature
-from splitbrain.harness.run.checks.workload import check_workload
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import rerun
 from splitbrain.harness.search.shrink import cut, simulated

@@ -1,4 +1,4 @@
-"""The starved runs of a command, and their effect on its verdict (`harness.run.checks.starvation`).
+"""The starved runs of a command, and their effect on its verdict (`harness.run.checks.progress.starvation`).
 
 A starved run has not failed and has not passed. It is kept and named, counts for nothing else, and another run takes
 its place. If more than a tenth of the runs are starved, the others are no fair sample: a bug may show only under load.

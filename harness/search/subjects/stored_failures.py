@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.search.subjects import result_json
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Task
 
 _directory: ContextVar[Path | None] = ContextVar("stored_failures", default=None)
@@ -27,7 +28,7 @@ def note_stored(task: Task, result: Result) -> Result:
         copy = result.labelled(task)
         with contextlib.suppress(OSError):  # the result itself normally arrives
             directory.mkdir(mode=0o700, exist_ok=True)
-            (directory / _file_name(copy)).write_bytes(msgspec.json.encode(copy))
+            (directory / _file_name(copy)).write_bytes(msgspec.json.encode(result_json.to_json(copy)))
     return result
 
 
@@ -69,7 +70,7 @@ def _file_name(result: Result) -> str:
 
 def _read(file: Path) -> Result | None:
     with contextlib.suppress(OSError, msgspec.DecodeError):  # a worker may be writing it
-        result = msgspec.json.decode(file.read_bytes(), type=Result)
+        result = result_json.from_json(msgspec.json.decode(file.read_bytes(), type=dict))
         return (
             result if Path(result.run_dir or "").exists() else None
         )  # a run that is repeated alone is deleted

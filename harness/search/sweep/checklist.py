@@ -12,6 +12,7 @@ from splitbrain.harness.definition.config.obstacles import Cause, Obstacle
 from splitbrain.harness.definition.config.situations import NOT_REACHED
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.rows import Row
+from splitbrain.harness.run.checks.coverage.gaps import Variety
 from splitbrain.harness.run.checks.signature import Signature, describe
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.store.check_kinds import CALIBRATION, check_kind
@@ -131,7 +132,7 @@ class Checklist:
             return Entry(
                 *about, "not reached" if result.is_thin else "unknown", result.reason, result.run_dir
             )
-        arisen = result.exercise.situations if result.exercise else {}
+        arisen = result.figures[Variety].situations
         missing = next((situation for situation in check.situations if not arisen.get(situation)), None)
         return (
             Entry(*about, "passed") if missing is None else Entry(*about, "not reached", NOT_REACHED[missing])

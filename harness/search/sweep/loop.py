@@ -25,8 +25,9 @@ from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Task, error_result
 from splitbrain.harness.search.subjects.starved_runs import StarvedRun, replacements
 from splitbrain.harness.search.subjects.stored_failures import StoredFailures
+from splitbrain.harness.search.sweep.futility import GIVEN_UP_AFTER
 from splitbrain.harness.search.sweep.proof_budget import ProofBudget
-from splitbrain.harness.search.sweep.tally import GIVEN_UP_AFTER, Tally
+from splitbrain.harness.search.sweep.tally import Required, Tally
 from splitbrain.harness.search.sweep.time_budget import QUICK_S, TimeBudget
 
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
@@ -84,11 +85,11 @@ class Campaign:
     def __post_init__(self) -> None:
         self._budget = TimeBudget(time.monotonic() + self.until_s if self.until_s else math.inf)
         prepared = self.task.prepared
-        self.tally = Tally.of(prepared.config, prepared.explicit)
+        self.tally = Tally(Required.of(prepared.config, prepared.explicit), lambda: self.task.prepared)
         if self.is_single_run:
             config = for_single_run(prepared.config, prepared.explicit)
             self.task = replace(self.task, prepared=replace(prepared, config=config))
-            self.tally.required_faults, self.tally.requires_properties = (), False
+            self.tally.required = self.tally.required._replace(faults=(), properties=False)
 
     def run(
         self,
@@ -198,7 +199,7 @@ class Campaign:
             # A resumed sweep has its verdict, so no seed of a given length may outlast the budget.
             is_required = is_first and not (task.has_given_length and self.tally.seeds)
             yield self._budget.fitted(
-                task, is_required=is_required, required_faults=self.tally.required_faults
+                task, is_required=is_required, required_faults=self.tally.required.faults
             )
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
+from splitbrain.harness.run.checks.nodes.quorums import QuorumWrites
 from splitbrain.harness.search.subjects.base import Result
 
 SHARE_MAX = 0.2  # proofs may take this share of the time of all runs
@@ -30,9 +31,8 @@ class ProofBudget:
     def observe(self, result: Result) -> None:
         """Count a run. Its wall time includes that of its proofs."""
         self._total_s += result.wall_seconds
-        if result.exercise:  # the figures of what the run tested
-            self._proofs_s += result.exercise.proofs_s
-            self._harmless.update(result.exercise.harmless_proofs)  # adds its count for each kind
+        self._proofs_s += result.figures[QuorumWrites].proofs_s
+        self._harmless.update(result.figures[QuorumWrites].harmless_proofs)  # adds its count for each kind
 
     @property
     def has_time(self) -> bool:

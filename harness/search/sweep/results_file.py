@@ -25,6 +25,7 @@ from splitbrain.harness.definition.config.own_code import short
 from splitbrain.harness.definition.migrations import sweep_header
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.search import migrations
+from splitbrain.harness.search.subjects import result_json
 from splitbrain.harness.search.subjects.base import Result
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.store.files import write_atomically
@@ -59,7 +60,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     code_version: str | None = None
     explicit: tuple[str, ...] = ()
     needs_calibration: bool = False
-    basic_checks: tuple[Result, ...] = ()
+    basic_checks: tuple[dict[str, Any], ...] = ()
     accept: tuple[str, ...] = ()
     fit: Fit | None = None
 
@@ -97,11 +98,12 @@ class ResultsFile:
         self._fd = os.open(path, os.O_WRONLY | os.O_APPEND)
 
     def append(self, result: Result) -> None:
+        line = result_json.to_json(result)
         if result.basic_check and (result.valid == "valid" or result.is_thin):
-            self.update_header(basic_checks=(*self.header.basic_checks, result))
+            self.update_header(basic_checks=(*self.header.basic_checks, line))
             return
         try:
-            os.write(self._fd, msgspec.json.encode(result) + b"\n")
+            os.write(self._fd, msgspec.json.encode(line) + b"\n")
         except OSError as error:
             raise SetupError(f"sweep {self.path}: {error.strerror}; the results so far are kept") from None
 
@@ -165,13 +167,12 @@ def resume(path: Path) -> ResultsFile:
         lines = complete_lines.splitlines()
         header = msgspec.json.decode(sweep_header(lines[0] if lines else b""), type=Header)
         config = paths.located(header.config, path)
-        header = msgspec.structs.replace(
-            header, config=config, basic_checks=migrations.basic_checks_in(lines[0])
-        )
-        done = [migrations.sweep_result(line, config.system) for line in lines[1:]]
+        header = msgspec.structs.replace(header, config=config)
+        results = (*header.basic_checks, *(msgspec.json.decode(line, type=dict) for line in lines[1:]))
+        done = tuple(migrations.sweep_result(line, config.system) for line in results)
         if len(complete_lines) < len(data):
             os.truncate(path, len(complete_lines))
-        return ResultsFile(path, header, (*header.basic_checks, *done))
+        return ResultsFile(path, header, done)
     except OSError as error:
         raise ConfigError(f"sweep {path}: {error.strerror}; give the results file of a sweep") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -6,8 +6,8 @@ Rules
        differ in their load. A run takes 1 / width of the machine. To start and to remove nodes takes more, so a run
        joins others only once the machine has been calm for `CALM_S`.
     2. Only runs that have their own nodes, addresses and data are shared (`clusters.registry.can_share`).
-    3. If a run was starved beside others (`harness.run.checks.starvation`), its width is halved. Each result is passed
-       on as it is, and no run is repeated here.
+    3. If a run was starved beside others (`harness.run.checks.progress.starvation`), its width is halved. Each result
+       is passed on as it is, and no run is repeated here.
 """
 
 from __future__ import annotations
@@ -215,7 +215,7 @@ class Sharing:
         """Adjust the width of a finished run's system."""
         config = run.task.config
         system = _system(config)
-        if result.ops and (system not in self._widths or system in self._too_heavy):
+        if result.totals.ops and (system not in self._widths or system in self._too_heavy):
             self._widths[system] = self._measured_width(run)
             if self._widths[system] == 1:
                 self._too_heavy.add(system)

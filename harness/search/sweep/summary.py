@@ -2,125 +2,98 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Any, NamedTuple
-
-import msgspec
+from typing import Any
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.errors import JSON_VALID, Valid
+from splitbrain.harness.errors import JSON_VALID
 from splitbrain.harness.rows import Line, Row, notes_last
-from splitbrain.harness.run.checks import gaps, reach
-from splitbrain.harness.run.checks.exercise import Exercise
-from splitbrain.harness.search.subjects.starved_runs import StarvedRuns
-from splitbrain.harness.search.sweep.checklist import Checklist
+from splitbrain.harness.run.checks.coverage import gaps, reach
+from splitbrain.harness.run.checks.coverage.gaps import Variety
+from splitbrain.harness.run.checks.coverage.remarks import Caveats, Remarks
+from splitbrain.harness.run.checks.figures import AllFigures
+from splitbrain.harness.run.checks.nodes.disk import DiskLimits
+from splitbrain.harness.run.checks.nodes.participation import Answers, describe_silent
+from splitbrain.harness.run.checks.progress.load import Load
+from splitbrain.harness.search.sweep.tally import Tally
+from splitbrain.harness.store.results import FIGURES_KEY
 
 
-class CutRun(NamedTuple):
-    """A run that the deadline of a budget has ended. `when` is its `Result.cut`."""
-
-    seed: int
-    basic_check: str
-    when: str
-    is_counted: bool
-
-    def __str__(self) -> str:
-        """Name the run.
-
-        >>> print(CutRun(3, "", "after 12.0 of 25 s", is_counted=False))
-        the budget ended seed 3 after 12.0 of 25 s, too early to count
-        """
-        name = f"the basic check {self.basic_check}" if self.basic_check else f"seed {self.seed}"
-        remark = "" if self.is_counted else ", too early to count"
-        return f"the budget ended {name} {self.when}{remark}"
+def lines(tally: Tally, *, is_verbose: bool = False) -> list[str]:
+    """Return the `rows` and the `unknowns` as plain text."""
+    return [*map(str, rows(tally, is_verbose=is_verbose)), *(f"unknown: {gap}" for gap in unknowns(tally))]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Summary:
-    """The verdict of a campaign, and how much it covers. The attributes are those of `Tally`.
+def rows(tally: Tally, *, is_verbose: bool = False) -> list[Line]:
+    """Return the facts and the notes for a terminal."""
+    if is_verbose:
+        return [*details(tally)]
+    figures, totals = tally.figures, tally.totals
+    hints = [f"note: {hint}" for hint in figures[Remarks].hints]
+    if tally.valid == "invalid":  # the gaps matter only once the failure is fixed
+        return [*tally.checklist.overview(), *hints, *tally.starved.notes(), *tally.checker_error]
+    listed = gaps.gaps_of(tally.coverage(), is_campaign=True) if figures[Variety].profile else []
+    untested = reach.untested_lines(listed, "--verbose")
+    tested = _pass_lines(figures)
+    if totals.ops and not reach.tested_lines(figures):  # those are only for unmodified servers
+        tested.insert(
+            0, Row("tested", f"{counted(totals.ops, 'operation')} under {counted(totals.faults, 'fault')}")
+        )
+    return notes_last([*tally.checklist.overview(), *tested, *untested, *hints, *_caveats(tally)])
 
-    Attributes:
-        untested: the gaps that rule out a pass.
-    """
 
-    valid: Valid
-    code: str
-    ops: int
-    faults: int
-    untested: Sequence[str]
-    warnings: Sequence[str]
-    checklist: Checklist
-    exercise: Exercise
-    server_versions: Sequence[str]
-    cut_runs: Sequence[CutRun] = ()
-    starved: StarvedRuns = field(default_factory=StarvedRuns)
-    checker_error: Sequence[str] = ()
+def unknowns(tally: Tally) -> list[str]:
+    """Return the reasons why the seeds together are no pass, although none of them is invalid."""
+    return [] if tally.valid == "invalid" else tally.gaps()
 
-    def lines(self, *, is_verbose: bool = False) -> list[str]:
-        """Return the `rows` and the `unknowns` as plain text."""
-        return [*map(str, self.rows(is_verbose=is_verbose)), *(f"unknown: {gap}" for gap in self.unknowns())]
 
-    def rows(self, *, is_verbose: bool = False) -> list[Line]:
-        """Return the facts and the notes for a terminal."""
-        if is_verbose:
-            return [*self.details()]
-        hints = [f"note: {hint}" for hint in self.exercise.hints]
-        if self.valid == "invalid":  # the gaps matter only once the failure is fixed
-            return [*self.checklist.overview(), *hints, *self.starved.notes(), *self.checker_error]
-        listed = gaps.gaps_of(self.exercise, is_campaign=True) if self.exercise.profile else []
-        untested = reach.untested_lines(listed, "--verbose")
-        totals = Row("tested", f"{counted(self.ops, 'operation')} under {counted(self.faults, 'fault')}")
-        tested = self._pass_lines()
-        if self.ops and not reach.tested_lines(self.exercise):  # those are only for unmodified servers
-            tested.insert(0, totals)
-        return notes_last([*self.checklist.overview(), *tested, *untested, *hints, *self._caveats()])
+def details(tally: Tally) -> list[str]:
+    """Return the text for a stored report: each basic check, the statistics, and the gaps with their remedies."""
+    versions = f"server version: {', '.join(tally.server_versions)}" if tally.server_versions else ""
+    coverage = [*map(str, _pass_lines(tally.figures)), *reach.lines(tally.coverage(), is_campaign=True)]
+    text = (*tally.checklist.lines(), versions, reach.statistics(tally.figures), *coverage)
+    return [*filter(None, text), *_caveats(tally)]
 
-    def unknowns(self) -> Sequence[str]:
-        """Return the reasons why the seeds together are no pass, although none of them is invalid."""
-        return [] if self.valid == "invalid" else self.untested
 
-    def details(self) -> list[str]:
-        """Return the text for a stored report: each basic check, the statistics, and the gaps with their remedies."""
-        versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
-        coverage = [
-            *map(str, self._pass_lines()),
-            *reach.lines(self.exercise, is_campaign=True),
-        ]
-        lines = (*self.checklist.lines(), versions, self.exercise.summary(), *coverage)
-        return [*filter(None, lines), *self._caveats()]
+def warnings_of(tally: Tally) -> tuple[str, ...]:
+    silent = tally.figures[Answers].silent_nodes
+    return (*tally.warnings, describe_silent(silent)) if silent else tally.warnings
 
-    def _pass_lines(self) -> list[Line]:
-        lines = reach.tested_lines(self.exercise)
-        if self.exercise.load_s:  # a scenario has no load
-            from splitbrain.harness.run.checks import judge  # noqa: PLC0415 - a scenario needs no checkers
 
-            lines += judge.pass_lines(self.exercise)
-        return lines
+def _pass_lines(figures: AllFigures) -> list[Line]:
+    tested = reach.tested_lines(figures)
+    if figures[Load].load_s:
+        from splitbrain.harness.run.checks import judge  # noqa: PLC0415 - a scenario needs no checkers
 
-    def _caveats(self) -> list[str]:
-        return [
-            *(self.exercise.busy_machine_notes() if self.valid == "unknown" else ()),
-            *(f"note: in one run, and perhaps more: {caveat}" for caveat in self.exercise.caveats),
-            *(f"note: {run}" for run in self.cut_runs),
-            *self.starved.notes(),
-            *(f"note: {limit}" for limit in self.exercise.disk_limits),
-            *(f"warning: {warning}" for warning in self.warnings),
-            *self.checker_error,
-        ]
+        tested += judge.pass_lines(figures)
+    return tested
 
-    def to_json(self) -> dict[str, Any]:
-        return {
-            "valid": JSON_VALID[self.valid],
-            "code": self.code,
-            "ops": self.ops,
-            "faults": self.faults,
-            "basic_checks": self.checklist.to_json(),
-            "untested": list(self.untested),
-            "cut_runs": [run._asdict() for run in self.cut_runs],
-            "starved_runs": self.starved.to_json(),
-            "warnings": list(self.warnings),
-            "exercised": msgspec.to_builtins(self.exercise),
-            "reach": reach.to_json(self.exercise, is_campaign=True),
-            "server_versions": list(self.server_versions),
-        }
+
+def _caveats(tally: Tally) -> list[str]:
+    figures = tally.figures
+    return [
+        *(figures[Remarks].busy_machine_notes() if tally.valid == "unknown" else ()),
+        *(f"note: in one run, and perhaps more: {caveat}" for caveat in figures[Caveats].notes.values()),
+        *(f"note: {run}" for run in tally.cut_runs),
+        *tally.starved.notes(),
+        *(f"note: {limit}" for limit in figures[DiskLimits].disk_limits),
+        *(f"warning: {warning}" for warning in warnings_of(tally)),
+        *tally.checker_error,
+    ]
+
+
+def to_json(tally: Tally) -> dict[str, Any]:
+    coverage = tally.coverage()
+    return {
+        "valid": JSON_VALID[tally.valid],
+        "code": tally.code,
+        "ops": tally.totals.ops,
+        "faults": tally.totals.faults,
+        "basic_checks": tally.checklist.to_json(),
+        "untested": tally.gaps(),
+        "cut_runs": [run._asdict() for run in tally.cut_runs],
+        "starved_runs": tally.starved.to_json(),
+        "warnings": list(warnings_of(tally)),
+        FIGURES_KEY: coverage.to_json(),
+        "reach": reach.to_json(coverage, is_campaign=True),
+        "server_versions": list(tally.server_versions),
+    }

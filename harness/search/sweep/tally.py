@@ -10,36 +10,40 @@ unknown if
     - no seed ran, or it was interrupted or given up (`Tally.give_up_if_futile`);
     - a kind of client request never succeeded, although others did at the same times;
     - a required kind of fault took effect in no seed (`harness.definition.config.requirements`);
-    - faults hit the leader, and no seed had a failover (`harness.run.checks.exercise`);
+    - faults hit the leader, and no seed had a failover (`harness.run.checks.coverage.failover`);
     - a `splitbrain.sometimes` assertion (a condition that must hold in at least one seed) never held.
 
-A *signature* is the text by which failures of the same kind are grouped. The signature `DISAGREEMENT` means that two
-checkers contradicted each other, which is a bug in splitbrain.
+The signature `DISAGREEMENT` means that two checkers contradicted each other, which is a bug in splitbrain.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
-
-from msgspec.structs import replace
+from typing import NamedTuple
 
 from splitbrain.checkers.verdict.unknown import INCONCLUSIVE, STARVED
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
-from splitbrain.harness.run.checks.exercise import Exercise, describe_silent
-from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result
+from splitbrain.harness.run.checks.coverage.effect import Effects
+from splitbrain.harness.run.checks.coverage.failover import Failovers
+from splitbrain.harness.run.checks.coverage.gaps import Coverage, Variety
+from splitbrain.harness.run.checks.coverage.remarks import WeakPass
+from splitbrain.harness.run.checks.coverage.targets import Sites
+from splitbrain.harness.run.checks.figures import AllFigures
+from splitbrain.harness.run.checks.nodes.properties import Properties
+from splitbrain.harness.run.checks.progress.request_counts import Attempts, Requests
+from splitbrain.harness.search.subjects.base import DISAGREEMENT, Result, Totals
+from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.subjects.starved_runs import StarvedRuns
 from splitbrain.harness.search.sweep.checklist import Checklist
+from splitbrain.harness.search.sweep.futility import Futility
 from splitbrain.harness.search.sweep.site_coverage import SiteCoverage
-from splitbrain.harness.search.sweep.summary import CutRun, Summary
 from splitbrain.nemesis.plan.composition import names_in
 
-GIVEN_UP_AFTER = 5  # seeds
-GIVEN_UP_ATTEMPTS = 20  # of one kind of operation in all seeds; fewer may fail by chance
 GROUPS_MAX = 500  # distinct failure signatures
 SEEDS_KEPT = 1_000  # of each group
 THIN_SHARE_MAX = 0.5
@@ -65,75 +69,98 @@ class Group:
     other_signatures: dict[str, list[int]] = field(default_factory=dict)
 
 
-@dataclass(slots=True)
-class Tally:
-    """Counts of results.
+class Required(NamedTuple):
+    """What some seed of a campaign must show."""
 
-    Attributes:
-        required_faults: kinds that must take effect in some seed.
-        requires_any_fault: at least one fault, of any kind, must take effect.
-        requires_properties: every `splitbrain.sometimes` must hold in some seed.
-        requires_failover: faults that hit the leader must cause a failover in some seed.
-        exercise: the sum of the seeds' counts of events that show that faults had an impact, such as failovers.
-        sites: the faults at each site, also those of earlier nightly runs.
-        server_versions: the versions that the seeds ran against.
-        thin: how many of the unknown seeds are thin.
-        unreached: how many runs the budget has ended too early to count.
-        cut_runs: all runs that the budget has ended early, whether they count or not.
-        starved: the runs that the machine has starved.
-        stored: how many results have a run directory.
-        without_faults: the number of seeds in which no fault was injected.
-        effects: for each kind of fault, "" if it took effect in some seed, else the reason why it did not.
-        properties: for each `splitbrain.sometimes`, whether it held in some seed.
-        groups: the seeds that were not valid, by signature.
-        checklist: the basic checks, which count towards the verdict and the reach, but not as seeds.
-        warnings: the warnings of a weak pass that all valid seeds have.
-        why_given_up: why no further seeds are started, if that is so.
-        checker_error: the first `Result.checker_error`, which ends the campaign.
-    """
-
-    required_faults: tuple[str, ...] = ()
-    requires_any_fault: bool = False
-    requires_properties: bool = True
-    requires_failover: bool = False
-    exercise: Exercise = field(default_factory=Exercise)
-    sites: SiteCoverage = field(default_factory=SiteCoverage)
-    server_versions: list[str] = field(default_factory=list)
-    is_interrupted: bool = False
-    seeds: int = 0
-    by_verdict: Counter[Valid] = field(default_factory=Counter)
-    thin: int = 0
-    unreached: int = 0
-    cut_runs: list[CutRun] = field(default_factory=list)
-    starved: StarvedRuns = field(default_factory=StarvedRuns)
-    stored: int = 0
-    ops: int = 0
-    faults: int = 0
-    without_faults: int = 0
-    sim_seconds: float = 0.0
-    wall_seconds: float = 0.0
-    recovered_ms_max: float | None = None
-    effects: dict[str, str] = field(default_factory=dict)
-    properties: dict[str, bool] = field(default_factory=dict)
-    groups: dict[str, Group] = field(default_factory=dict)
-    checklist: Checklist = field(default_factory=Checklist)
-    warnings: tuple[str, ...] = ()
-    why_given_up: str = ""
-    checker_error: tuple[str, ...] = ()
-    _failed_starts: int = 0  # seeds in a row that ended in the same way before any operation
-    _last_signature: str = ""
-    _never_succeeded: dict[str, int] = field(default_factory=dict)  # attempts, by kind of operation
+    #: These kinds of fault take effect; or any fault does.
+    faults: tuple[str, ...] = ()
+    any_fault: bool = False
+    #: Each `splitbrain.sometimes` holds.
+    properties: bool = True
+    #: Faults that hit the leader cause a failover.
+    failover: bool = False
 
     @classmethod
-    def of(cls, config: Config, stated: Collection[str]) -> Tally:
-        """Create the tally for a campaign of a configuration in which the user set the settings `stated`."""
-        required = Requirements.of_campaign(config, stated)
+    def of(cls, config: Config, explicit: Collection[str]) -> Required:
+        required = Requirements.of_campaign(config, explicit)
         named = fault_kinds(config) if required.each_fault else ()
         added = names_in(config.added_faults) if config.require_effect is not False else ()
-        return cls(
-            required_faults=tuple(dict.fromkeys((*named, *added))),
-            requires_failover=required.failover,
-        )
+        return cls(tuple(dict.fromkeys((*named, *added))), failover=required.failover)
+
+
+class CutRun(NamedTuple):
+    """A run that the deadline of a budget has ended. `when` is that of its `Cut`."""
+
+    seed: int
+    basic_check: str
+    when: str
+    is_counted: bool
+
+    def __str__(self) -> str:
+        """Name the run.
+
+        >>> print(CutRun(3, "", "after 12.0 of 25 s", is_counted=False))
+        the budget ended seed 3 after 12.0 of 25 s, too early to count
+        """
+        name = f"the basic check {self.basic_check}" if self.basic_check else f"seed {self.seed}"
+        remark = "" if self.is_counted else ", too early to count"
+        return f"the budget ended {name} {self.when}{remark}"
+
+
+@dataclass(slots=True)
+class Tally:
+    """The sum of results."""
+
+    required: Required = field(default_factory=Required)
+    #: Returns the campaign's settings, which a measurement may still change.
+    settings: Callable[[], Prepared] | None = None
+
+    # -- the seeds
+
+    by_verdict: Counter[Valid] = field(default_factory=Counter)
+    #: How many of the unknown ones are thin, and in how many no fault was injected.
+    thin: int = 0
+    without_faults: int = 0
+    totals: Totals = field(default_factory=Totals)
+
+    # -- the seeds and the basic checks
+
+    checklist: Checklist = field(default_factory=Checklist)
+    #: The runs that were not valid, by signature.
+    groups: dict[str, Group] = field(default_factory=dict)
+    figures: AllFigures = field(default_factory=AllFigures)
+    #: What guides further seeds: the faults at each site, also those of earlier nightly runs.
+    sites: SiteCoverage = field(default_factory=SiteCoverage)
+    server_versions: list[str] = field(default_factory=list)
+
+    # -- also the runs that do not count
+
+    wall_seconds: float = 0.0
+    #: How many have a run directory.
+    stored: int = 0
+    cut_runs: list[CutRun] = field(default_factory=list)
+    starved: StarvedRuns = field(default_factory=StarvedRuns)
+
+    # -- why it ends early
+
+    is_interrupted: bool = False
+    futility: Futility = field(default_factory=Futility)
+    #: The first `Result.checker_error`.
+    checker_error: tuple[str, ...] = ()
+
+    @property
+    def seeds(self) -> int:
+        return self.by_verdict.total()
+
+    @property
+    def unreached(self) -> int:
+        """How many runs the budget has ended too early to count."""
+        return sum(not run.is_counted for run in self.cut_runs)
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The warnings of a weak pass that all valid seeds have."""
+        return self.figures[WeakPass].warnings or ()
 
     def add(self, result: Result) -> None:
         """Count a result."""
@@ -145,73 +172,37 @@ class Tally:
             if result.basic_check:
                 self.checklist.starved.add(result.basic_check)
             return
-        if result.cut:
-            self.cut_runs.append(CutRun(result.seed, result.basic_check, result.cut, result.is_counted))
+        if result.cut.when:
+            self.cut_runs.append(CutRun(result.seed, result.basic_check, result.cut.when, result.is_counted))
         if not result.is_counted:
             self.checklist.unreached.add(result.basic_check)
-            self.unreached += 1
             return
         if result.basic_check:
             self.checklist.results[result.basic_check] = result
+            self.figures += result.figures.in_basic_check(result.basic_check)
         else:
             self._count_seed(result)
         self.stored += result.run_dir is not None
-        for name, held in result.properties.items():
-            self.properties[name] = held or self.properties.get(name, False)
-        if result.exercise is not None:
-            stall, outage = result.exercise.longest_stall, result.exercise.longest_outage
-            stall = stall and replace(stall, basic_check=result.basic_check)
-            outage = outage and replace(outage, basic_check=result.basic_check)
-            self.exercise += replace(result.exercise, longest_stall=stall, longest_outage=outage)
-            self.sites.add(result.exercise.site_faults)
-            self.sites.add_words(result.exercise.name_words)
-        if (
-            result.server_version not in (None, *self.server_versions)
-            and len(self.server_versions) < VERSIONS_MAX
-        ):
-            self.server_versions.append(str(result.server_version))
+        self.sites.add(result.figures[Sites].site_faults)
+        self.sites.add_words(result.figures[Sites].name_words)
+        version = result.provenance.server_version
+        if version not in (None, *self.server_versions) and len(self.server_versions) < VERSIONS_MAX:
+            self.server_versions.append(str(version))
         if not (result.basic_check and result.is_thin):
             self._group(result)
 
     def give_up_if_futile(self) -> bool:
-        """Give up, and return true, if the latest seeds failed to start or a kind of operation failed in all seeds."""
-        kinds = [f for f, attempts in self._never_succeeded.items() if attempts >= GIVEN_UP_ATTEMPTS]
-        if self._failed_starts >= GIVEN_UP_AFTER:
-            self.why_given_up = f"{self._failed_starts} seeds in a row ended before any operation"
-        elif kinds and self.by_verdict["unknown"] == self.seeds >= GIVEN_UP_AFTER:
-            self.why_given_up = f"no {' or '.join(kinds)} succeeded in any of the first {self.seeds} seeds"
-        return bool(self.why_given_up)
-
-    def _count_futility(self, result: Result) -> None:
-        is_failed_start = result.valid == "unknown" and not result.ops and not result.is_thin
-        earlier = self._failed_starts if result.signature == self._last_signature else 0
-        self._failed_starts = earlier + 1 if is_failed_start else 0
-        self._last_signature = result.signature
-        self._never_succeeded = {
-            f: attempts + self._never_succeeded.get(f, 0)
-            for f, attempts in result.never_succeeded.items()
-            if f in self._never_succeeded or not self.seeds
-        }
+        """Give up, and return true, if further seeds would fail in the same way."""
+        self.futility.decide(self.figures[Attempts], self.seeds, self.by_verdict["unknown"])
+        return bool(self.futility.why_given_up)
 
     def _count_seed(self, result: Result) -> None:
-        self._count_futility(result)
-        if result.valid == "valid":
-            shared = self.warnings if self.by_verdict["valid"] else result.warnings
-            self.warnings = tuple(warning for warning in shared if warning in result.warnings)
-        self.seeds += 1
+        self.futility.observe(result)
         self.by_verdict[result.valid] += 1
         self.thin += result.is_thin
-        self.ops += result.ops
-        self.faults += result.faults
-        self.without_faults += not result.faults
-        self.sim_seconds += result.sim_seconds
-        if result.recovered_ms is not None:
-            self.recovered_ms_max = max(result.recovered_ms, self.recovered_ms_max or 0.0)
-        for kind, why_no_effect in result.effects.items():
-            if why_no_effect:  # keep an earlier success or reason, if there is one
-                self.effects.setdefault(kind, why_no_effect)
-            else:  # it took effect, which replaces any earlier reason
-                self.effects[kind] = why_no_effect
+        self.without_faults += not result.totals.faults
+        self.totals += result.totals
+        self.figures += result.figures
 
     def _group(self, result: Result) -> None:
         # Failures have a higher limit, so that they still get a group when unknown seeds have filled the table.
@@ -227,7 +218,7 @@ class Tally:
         elif len(group.seeds) < SEEDS_KEPT:
             group.seeds.append(result.seed)
         group.run_dir = group.run_dir or result.run_dir
-        for other in result.other_signatures:
+        for other in result.bug_details.other_signatures:
             if other in group.other_signatures or len(group.other_signatures) < GROUPS_MAX:
                 seeds = group.other_signatures.setdefault(other, [])
                 if not result.basic_check and len(seeds) < SEEDS_KEPT:
@@ -267,25 +258,26 @@ class Tally:
         if not self.seeds:
             yield "no-seeds", "no seed counts" if self.starved.seeds else "no seed ran"
             return
-        for message in self.exercise.broken_requests().values():
-            yield "no-success", message
-        if self.why_given_up:  # the other gaps follow from this one
+        if self.figures[Requests].broken():
+            for message in self.coverage().broken_requests():
+                yield "no-success", message
+        if why_given_up := self.futility.why_given_up:  # the other gaps follow from this one
             yield (
                 "no-success",
-                f"stopped early, because {self.why_given_up}; fix the cause that those seeds report",
+                f"stopped early, because {why_given_up}; fix the cause that those seeds report",
             )
             return
         seeds = counted(self.seeds, "seed")
-        for kind in self.required_faults:
-            if why := self.effects.get(kind, "no run included this fault"):
+        effects = self.figures[Effects].effects
+        for kind in self.required.faults:
+            if why := effects.get(kind, "no run included this fault"):
                 yield "fault-without-effect", f"fault {kind} had no effect in any of {seeds}: {why}"
-        if self.requires_any_fault and "" not in self.effects.values():
+        if self.required.any_fault and "" not in effects.values():
             yield "fault-without-effect", f"no fault had an effect in any of {seeds}"
-        if self.requires_failover and (gap := self.exercise.failover_gap()):
+        if self.required.failover and (gap := self.figures[Failovers].gap()):
             yield "no-failover", f"in {seeds}, {gap}"
-        if self.requires_properties and (
-            never := [name for name, held in self.properties.items() if not held]
-        ):
+        never = [name for name, held in self.figures[Properties].properties.items() if not held]
+        if self.required.properties and never:
             yield (
                 "never-held",
                 f"these `sometimes` assertions never held in any of {seeds}: {', '.join(never)}",
@@ -299,22 +291,15 @@ class Tally:
                 ),
             )
 
-    def summary(self) -> Summary:
-        """Return the part of the results that every command reports."""
-        silent = self.exercise.silent_nodes
-        return Summary(
-            valid=self.valid,
-            code=self.code,
-            ops=self.ops,
-            faults=self.faults,
-            untested=self.gaps(),
-            warnings=(*self.warnings, describe_silent(silent)) if silent else self.warnings,
-            checker_error=self.checker_error,
-            cut_runs=self.cut_runs,
-            starved=self.starved,
-            checklist=self.checklist,
-            exercise=self.exercise,
-            server_versions=self.server_versions,
+    def coverage(self) -> Coverage:
+        """Return the figures, and on unmodified servers why the campaign has not tested more."""
+        variety = self.figures[Variety]
+        if self.settings is None or not (variety.profile or variety.kinds):
+            return Coverage(self.figures)
+        from splitbrain.harness.search.sweep.left_out import explain  # noqa: PLC0415 - not for a scenario
+
+        return explain(
+            self.figures, self.settings(), has_seeds=bool(self.seeds), has_checks=bool(self.checklist.results)
         )
 
     @property

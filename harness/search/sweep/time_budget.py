@@ -1,7 +1,6 @@
 """Fits runs of real servers into the time that a campaign (a nightly run or a sweep) has left.
 
-A *task* is one run: a seed with random faults, or a *basic check* with fixed ones. The *load* is the part of a run in
-which clients send requests, and the run's time limit says how long it lasts.
+A *task* is one run: a seed with random faults, or a *basic check* with fixed ones.
 
 The budget does not change that time limit. Instead it gives the task a `Deadline`, at which the load is cut short.
 With a budget of 60 s, and seeds that take 25 s:
@@ -85,7 +84,7 @@ class TimeBudget:
             cost = max(0.0, wall_s - config.time_limit_s)
 
         # A basic check may end as soon as its faults are over.
-        has_reached_time_limit = result.sim_seconds >= config.time_limit_s  # on the run's own clock
+        has_reached_time_limit = result.totals.sim_seconds >= config.time_limit_s  # on the run's own clock
         has_run_to_its_end = bool(result.basic_check) or has_reached_time_limit
         is_whole = result.valid == "valid" and has_run_to_its_end
         # A run that failed or ended early shows only a lower bound of the cost, so it cannot lower the estimate.

@@ -33,10 +33,11 @@ from splitbrain.harness.search.reproduce import corpus
 from splitbrain.harness.search.reproduce.evidence import Evidence
 from splitbrain.harness.search.reproduce.forms import FormName
 from splitbrain.harness.search.subjects import fitting
-from splitbrain.harness.search.subjects.base import Reduction, result_of
+from splitbrain.harness.search.subjects.base import Cut, Reduction, Totals, result_of
 from splitbrain.harness.search.subjects.cluster import ClusterSubject
 from splitbrain.harness.search.sweep import time_budget
 from splitbrain.harness.store.circumstance import Circumstance
+from tests.support.figures import all_figures
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
 
@@ -103,7 +104,12 @@ class Project:
         result = result_of(task.seed, checks, task.config.system)
         roles = (self.timing(task), *filter(None, (BUGS[bug][2] for bug in bugs)))
         circumstances = {text: roles for text in result.signatures if text.startswith("linearizable")}
-        return replace(result, faults=1, effects={"kill": ""}, circumstances=circumstances).labelled(task)
+        return replace(
+            result,
+            totals=Totals(faults=1),
+            figures=all_figures(effects={"kill": ""}),
+            bug_details=replace(result.bug_details, circumstances=circumstances),
+        ).labelled(task)
 
     def _shrink(self, plan, seconds, _stored, _signature):
         self._spend(seconds)
@@ -466,7 +472,9 @@ def test_only_one_seed_runs_until_each_basic_check_has_run_however_long_it_takes
     monkeypatch.setattr(time_budget.TimeBudget, "seconds_of", lambda *_: 7200)
     monkeypatch.setattr("splitbrain.harness.search.subjects.variation.why_not_runnable", lambda _config: "")
     run = project._run
-    project._run = lambda task: replace(run(task), is_unreached=bool(task.basic_check and task.deadline))
+    project._run = lambda task: replace(
+        run(task), cut=Cut("at once", is_unreached=True) if task.basic_check and task.deadline else Cut()
+    )
     names = applicable_checks(project.night(budget="2s"))
     for missing in range(len(names) - 2, 0, -1):
         result = project.night(budget="2s" if missing % 2 == 0 else "60s")

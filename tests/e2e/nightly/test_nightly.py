@@ -21,10 +21,11 @@ from splitbrain.harness.search.nightly.findings import Finding, Night, SuiteCamp
 from splitbrain.harness.search.nightly.settings import Suite
 from splitbrain.harness.search.reproduce import corpus, evidence, trials
 from splitbrain.harness.search.subjects import run_task
-from splitbrain.harness.search.subjects.base import Result, Task, result_of
+from splitbrain.harness.search.subjects.base import Result, Task, Totals, result_of
 from splitbrain.harness.search.subjects.prepare import Prepared
-from splitbrain.harness.search.sweep.tally import GIVEN_UP_AFTER
+from splitbrain.harness.search.sweep.futility import GIVEN_UP_AFTER
 from splitbrain.harness.store.files import try_lock
+from tests.support.figures import all_figures
 from tests.tiers import failing_plan
 
 SETTINGS = """
@@ -316,18 +317,41 @@ def test_a_fault_that_never_did_anything_is_told_whatever_else_went_well():
     """A night that was asked for kills and had none says nothing about them."""
     suite = Suite("a", 1.0, Config(faults=("partition", "kill")))
     campaign = SuiteCampaign(suite)
-    campaign.add(Result(1, "valid", ops=9, faults=2, effects={"partition": "", "kill": "nothing proved it"}))
+    campaign.add(
+        Result(
+            1,
+            "valid",
+            totals=Totals(ops=9, faults=2),
+            figures=all_figures(effects={"partition": "", "kill": "nothing proved it"}),
+        )
+    )
     assert (campaign.tally.valid, campaign.without_evidence.partition(";")[0]) == (
         "unknown",
         "fault kill had no effect in any of 1 seed: nothing proved it",
     )
-    campaign.add(Result(2, "valid", ops=9, faults=2, effects={"kill": ""}))
+    campaign.add(
+        Result(2, "valid", totals=Totals(ops=9, faults=2), figures=all_figures(effects={"kill": ""}))
+    )
     assert (campaign.tally.valid, campaign.without_evidence) == ("valid", "")
-    campaign.add(Result(3, "valid", ops=9, faults=2, effects={"kill": "nothing proved it"}))
+    campaign.add(
+        Result(
+            3,
+            "valid",
+            totals=Totals(ops=9, faults=2),
+            figures=all_figures(effects={"kill": "nothing proved it"}),
+        )
+    )
     assert campaign.tally.valid == "valid"
 
     unnamed = SuiteCampaign(Suite("a", 1.0, Config()))
-    unnamed.add(Result(1, "valid", ops=9, faults=2, effects={"kill": "nothing proved it"}))
+    unnamed.add(
+        Result(
+            1,
+            "valid",
+            totals=Totals(ops=9, faults=2),
+            figures=all_figures(effects={"kill": "nothing proved it"}),
+        )
+    )
     assert (unnamed.tally.valid, unnamed.without_evidence.partition(";")[0]) == (
         "unknown",
         "no fault had an effect in any of 1 seed",
@@ -336,7 +360,7 @@ def test_a_fault_that_never_did_anything_is_told_whatever_else_went_well():
 
 def test_runs_without_a_verdict_are_an_error_beside_failures():
     campaign = SuiteCampaign(Suite("a", 1.0, Config(faults=())))
-    campaign.add(Result(1, "invalid", "wrong", ops=9))
+    campaign.add(Result(1, "invalid", "wrong", totals=Totals(ops=9)))
     campaign.add(Result(2, "unknown", "slow", ("the check took too long",), ops=9))
     root = ET.fromstring(reports.junit(Night(1, "2026-01-01T00:00:00+00:00", [campaign], ended=True)))
     assert "the check took too long" in root.find(".//error").text

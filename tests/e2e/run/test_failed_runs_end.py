@@ -73,10 +73,10 @@ def run_until_panic(tmp_path, monkeypatch):
 )
 def test_a_run_ends_if_its_server_loops_after_a_panic(run_until_panic, afterwards, keep_going):
     result = run_until_panic(afterwards, time_limit_s=4.0, keep_going=keep_going)
-    assert (result.sim_seconds < 2, result.is_cut_short) == (afterwards == "loops",) * 2
+    assert (result.totals.sim_seconds < 2, result.is_cut_short) == (afterwards == "loops",) * 2
 
 
 def test_a_panic_after_the_load_ends_a_run_that_has_no_burst_of_work(run_until_panic):
     result = run_until_panic("retries", time_limit_s=2.0, recovery_s=30.0)
     assert result.is_cut_short
-    assert result.sim_seconds < 20
+    assert result.totals.sim_seconds < 20

@@ -10,9 +10,9 @@ from splitbrain.checkers import read_history
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
+from tests.support.execution import execute
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,11 @@ import splitbrain
 from splitbrain.harness.definition.config import Config, Resolved
 from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.plan.model import draw
-from splitbrain.harness.run.checks import reach
+from splitbrain.harness.run.checks.coverage import reach
+from splitbrain.harness.run.checks.coverage.failover import Failovers
+from splitbrain.harness.run.checks.coverage.gaps import Coverage, Variety
+from splitbrain.harness.run.checks.coverage.targets import ArmedFaults
+from splitbrain.harness.run.checks.progress.request_counts import Requests
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare
@@ -146,10 +150,10 @@ def verdicts(sweep, name):
 def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line):
     result = replace_node(sweep_of(adapters, name))
     assert result.valid == "valid", result.evidence
-    assert line in "\n".join(reach.lines(result.exercise))
-    (tested,) = reach.tested_lines(result.exercise + result.exercise)
+    assert line in "\n".join(reach.lines(Coverage(result.figures)))
+    (tested,) = reach.tested_lines(result.figures + result.figures)
     assert ("2 added members" in tested.text) == (name == "Good")
-    assert f"write {2 * result.exercise.successes['write']}" in tested.text
+    assert f"write {2 * result.figures[Requests].successes['write']}" in tested.text
 
 
 @pytest.mark.parametrize(
@@ -171,7 +175,7 @@ def test_a_change_without_its_effect_is_no_pass_and_is_not_counted(
 ):
     result = replace_node(sweep_of(adapters, name))
     assert (result.valid, result.signature) == (verdict, f"{signature} ({name})")
-    situations = result.exercise.situations
+    situations = result.figures[Variety].situations
     assert (situations[Situation.MEMBER_REMOVED], situations[Situation.MEMBER_ADDED]) == (removed, 0)
 
 
@@ -189,8 +193,10 @@ def test_a_change_without_its_effect_is_no_pass_and_is_not_counted(
 def test_only_observed_transfers_and_interruptions_are_counted(adapters, name, kind, situation):
     result = next(results(sweep_of(adapters, name), kind))
     assert set(result.broken) <= ({"liveness"} if name == "NeverTransfers" else set()), result.evidence
-    assert result.exercise.leader_changes if kind == "transfers" else result.exercise.fired
-    assert bool(result.exercise.situations[situation]) == (name == "Good")
+    assert (
+        result.figures[Failovers].leader_changes if kind == "transfers" else result.figures[ArmedFaults].fired
+    )
+    assert bool(result.figures[Variety].situations[situation]) == (name == "Good")
 
 
 @pytest.mark.long

@@ -7,7 +7,11 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config, Resolved
-from splitbrain.harness.run.checks import reach
+from splitbrain.harness.run.checks.coverage.effect import Effects
+from splitbrain.harness.run.checks.coverage.failover import Failovers
+from splitbrain.harness.run.checks.coverage.gaps import Variety
+from splitbrain.harness.run.checks.coverage.targets import ArmedFaults
+from splitbrain.harness.run.checks.nodes.completion import Exits
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare
@@ -95,8 +99,9 @@ def test_an_operation_that_is_acknowledged_and_ignored_fails_the_run(campaign, n
 
 
 def test_a_sweep_is_unknown_if_a_kind_of_request_never_succeeds(campaign):
-    result = run_seed(campaign("RefusesDeletes", faults=(), workload_options={"delete": True}))
-    tally = Tally()
+    prepared = campaign("RefusesDeletes", faults=(), workload_options={"delete": True})
+    result = run_seed(prepared)
+    tally = Tally(settings=lambda: prepared)
     tally.add(result)
     assert (result.valid, tally.valid, tally.code) == ("valid", "unknown", "no-success")
     assert all(text in tally.gaps()[0] for text in ("NOTLEADER", "--option delete=false"))
@@ -111,11 +116,13 @@ def test_a_single_run_with_many_such_requests_is_unknown(campaign):
 @pytest.mark.parametrize("name", ["StartsOnce", pytest.param("Good", marks=pytest.mark.long)])
 def test_a_restart_counts_only_if_the_node_comes_back(campaign, name):
     result = run_seed(campaign(name, faults=("basic-restart",)))
-    assert (result.valid, result.exercise.restarts) == (("valid", 3) if name == "Good" else ("invalid", 0))
+    assert (result.valid, result.figures[Exits].restarts) == (
+        ("valid", 3) if name == "Good" else ("invalid", 0)
+    )
 
 
 def test_faults_go_on_without_elections_and_count_no_change_of_leader(campaign):
-    figures = run_seed(campaign("FirstLeads", faults=("succession",), time_limit_s=9.0)).exercise
+    figures = run_seed(campaign("FirstLeads", faults=("succession",), time_limit_s=9.0)).figures[Failovers]
     assert (figures.leader_changes, figures.fired != figures.unaimed, bool(figures.unaimed)) == (
         0,
         True,
@@ -126,11 +133,11 @@ def test_faults_go_on_without_elections_and_count_no_change_of_leader(campaign):
 @pytest.mark.parametrize("fault", ["kill-in-snapshot", "snapshot-interrupted"])
 def test_a_fault_without_its_event_is_injected_but_interrupts_no_snapshot(campaign, fault):
     result = run_seed(campaign("Good", faults=(fault,), time_limit_s=6.0))
-    assert result.exercise.restarts > 0
-    assert reach.to_json(result.exercise)["unaimed"]
-    assert result.exercise.situations["interrupted-snapshots"] == 0
+    assert result.figures[Exits].restarts > 0
+    assert result.figures[ArmedFaults].unaimed
+    assert result.figures[Variety].situations["interrupted-snapshots"] == 0
     if fault == "kill-in-snapshot":
-        assert result.effects[fault], "the fault that the user named had no effect"
+        assert result.figures[Effects].effects[fault], "the fault that the user named had no effect"
 
 
 def test_only_a_plan_with_deadlines_injects_unaimed_faults_and_its_replay_has_them_as_ordinary_ones(campaign):
@@ -142,7 +149,7 @@ def test_only_a_plan_with_deadlines_injects_unaimed_faults_and_its_replay_has_th
     plan = plans.read(run_dir / files.PLAN, allow_code=True)
     replay = performed(plan, run_dir)
     assert (replay.has_deadlines, any(event.when is None for event in replay.faults)) == (False, True)
-    assert run_seed(prepared, plan=replay).exercise.restarts > 0
+    assert run_seed(prepared, plan=replay).figures[Exits].restarts > 0
     assert run_seed(prepared, plan=replace(plan, has_deadlines=False)).faults == 0
 
 

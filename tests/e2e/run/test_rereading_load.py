@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from splitbrain.checkers import read_history
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
 from splitbrain.nemesis.plan.faults import Custom, Kill, PowerLoss
 from splitbrain.nemesis.plan.schedule import FaultEvent, Trigger
 from tests.support import forgetful
+from tests.support.execution import execute
 from tests.tiers import cases
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("host_tracer")]

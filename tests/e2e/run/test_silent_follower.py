@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.run import silent_follower
+from splitbrain.harness.run.probes import silent_follower
 from splitbrain.harness.store.facts import FollowerWait, RunRecord
 from tests.support import in_sync
 

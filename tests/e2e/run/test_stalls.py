@@ -5,6 +5,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.definition.config import Config, Resolved
+from splitbrain.harness.run.checks.coverage.failover import Failovers
+from splitbrain.harness.run.checks.progress.liveness import Interruptions
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare
@@ -25,8 +27,8 @@ def basic_check(name, bug, store):
 def test_a_correct_server_stalls_briefly(name, tmp_path):
     result = basic_check(name, "none", tmp_path)
     assert result.valid == "valid", result.evidence
-    assert result.exercise.leader_changes >= 2
-    stall = result.exercise.longest_stall
+    assert result.figures[Failovers].leader_changes >= 2
+    stall = result.figures[Interruptions].longest_stall
     assert stall is None or stall.seconds < stall.bound_s / 2
 
 
@@ -43,4 +45,4 @@ def test_a_correct_server_stalls_briefly(name, tmp_path):
 )
 def test_a_bug_of_progress_fails(name, bug, anomaly, tmp_path):
     result = basic_check(name, bug, tmp_path)
-    assert anomaly in result.signature, result.exercise.longest_stall
+    assert anomaly in result.signature, result.figures[Interruptions].longest_stall

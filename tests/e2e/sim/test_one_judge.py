@@ -13,7 +13,7 @@ from splitbrain.checkers.check import call_of
 from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.harness.run.checks.failures import find_violations
-from splitbrain.harness.run.checks.linearizable import in_terms_of_runs, judge_run
+from splitbrain.harness.run.checks.history.linearizable import in_terms_of_runs, judge_run
 from splitbrain.harness.run.prefix_checker import check_prefix
 
 SCENARIO = """

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.run import calibration
+from splitbrain.harness.run.probes import calibration
 from splitbrain.harness.search.subjects import run_task, settings
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare

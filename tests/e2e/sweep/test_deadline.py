@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.run import deadline
+from splitbrain.harness.run.checks.progress.load import Load
 from splitbrain.harness.search.reproduce import trials
 from splitbrain.harness.search.subjects import run_task, settings
 from splitbrain.harness.search.subjects.base import Task
@@ -63,9 +64,12 @@ def test_a_failure_before_the_deadline_is_stored_and_replays_exactly(sweep_of, k
     result = run_task(task)
     stored = read_results(Path(result.run_dir))
     assert (result.valid, stored.facts.is_exact, stored.settings.kind) == ("invalid", True, kind)
-    assert result.exercise.load_s < stored.settings.time_limit_s / 2
+    assert result.figures[Load].load_s < stored.settings.time_limit_s / 2
     saved = trials.reproduction_of(task.draw(), Path(result.run_dir))
-    assert run_task(replace(trials.task_of(saved), keep=False)).events_sha256 == result.events_sha256
+    assert (
+        run_task(replace(trials.task_of(saved), keep=False)).provenance.events_sha256
+        == result.provenance.events_sha256
+    )
 
 
 def test_a_deadline_that_does_not_come_changes_nothing(sweep_of):
@@ -76,15 +80,15 @@ def test_a_deadline_that_does_not_come_changes_nothing(sweep_of):
 def test_a_check_that_ends_before_its_situation_is_not_reached(sweep_of):
     check = sweep_of().for_basic_check("long-partition", 0)
     result = run_task(Task(check, 0, basic_check=check.kind, deadline=Deadline(3)))
-    assert (result.valid, result.is_unreached, result.run_dir) == ("unknown", True, None)
+    assert (result.valid, result.cut.is_unreached, result.run_dir) == ("unknown", True, None)
 
 
 @pytest.mark.parametrize("given", [{}, {"time_limit_s": 60}])
 def test_a_cut_seed_is_named_and_does_not_count_if_its_length_was_given(sweep_of, given):
     result = run_task(Task(sweep_of(faults=[], **given), 0, deadline=Deadline(1)))
     assert result.valid == "valid"
-    assert re.fullmatch(r"after [\d.]+ of [\d.]+ s", result.cut)
-    assert result.is_unreached == bool(given)
+    assert re.fullmatch(r"after [\d.]+ of [\d.]+ s", result.cut.when)
+    assert result.cut.is_unreached == bool(given)
 
 
 def test_verify_names_the_time_of_the_basic_checks_beside_the_budget(cli, tmp_path):

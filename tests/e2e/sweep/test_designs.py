@@ -4,7 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.run.checks.hints import EVENTUAL_HINT, OPERATOR_HINT
+from splitbrain.harness.run.checks.adapters.hints import EVENTUAL_HINT, OPERATOR_HINT
+from splitbrain.harness.run.checks.coverage.gaps import Variety
+from splitbrain.harness.run.checks.coverage.remarks import Remarks
+from splitbrain.harness.run.checks.nodes.completion import Exits
 from splitbrain.harness.search.subjects import run_task, settings
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare
@@ -32,7 +35,7 @@ def test_a_long_partition_finds_a_split_brain_and_names_no_leader(sweep_of):
     sweep = sweep_of("AllLead", "evict", rate_hz=0.3)
     assert sweep.basic_checks()["isolated-leader"].reason == "the system has no leader"
     result = check(sweep, "long-partition", keep=True)
-    assert (result.broken, result.exercise.hints) == (("linearizable",), (EVENTUAL_HINT,))
+    assert (result.broken, result.figures[Remarks].hints) == (("linearizable",), (EVENTUAL_HINT,))
     report = Path(result.run_dir, "report.txt").read_text().partition("to replay")[0]
     assert "leader" not in report
     assert EVENTUAL_HINT in report
@@ -40,7 +43,7 @@ def test_a_long_partition_finds_a_split_brain_and_names_no_leader(sweep_of):
 
 def test_each_leaderless_replica_serves_in_a_bare_majority(sweep_of):
     result = check(sweep_of("Abd", restart_s=0.5), "lagging-replica")
-    situations = result.exercise.situations
+    situations = result.figures[Variety].situations
     assert (result.valid, situations["bare-majority-checks"], situations["lagging-followers-needed"] > 0) == (
         "valid",
         1,
@@ -133,7 +136,7 @@ def test_verify_tests_convergence_in_place_of_stale_reads(cli, tmp_path, bugs, r
 def test_a_total_outage_ends_only_with_the_operator(sweep_of, adapter, valid, hints):
     options = {"bugs": "operator", "ready_timeout_s": 5}
     result = check(sweep_of(adapter, system_options=options, failover_s=1, restart_s=2), "restart")
-    assert (result.valid, result.exercise.hints) == (valid, hints)
+    assert (result.valid, result.figures[Remarks].hints) == (valid, hints)
 
 
 @pytest.mark.long
@@ -143,4 +146,8 @@ def test_a_system_that_needs_an_operator_gets_all_other_kills(sweep_of):
     result = run_task(
         Task(sweep, next(kind for kind in sweep.kinds() if kind.name == "crashes").seed_near(0))
     )
-    assert (result.valid, result.exercise.restarts > 0, sweep.config.restart_s > 0) == ("valid", True, True)
+    assert (result.valid, result.figures[Exits].restarts > 0, sweep.config.restart_s > 0) == (
+        "valid",
+        True,
+        True,
+    )

@@ -9,6 +9,7 @@ import pytest
 
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.config.resolve import resolve
+from splitbrain.harness.run.checks.nodes.quorums import QuorumWrites
 from splitbrain.harness.search.reproduce import trials
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
@@ -51,7 +52,7 @@ def check(task_of):
 def test_a_proof_turns_a_suspicion_into_an_exact_failure(check, haste, name, anomaly, row):
     result = check(haste, name)
     assert (result.valid, anomaly in result.signature, result.command) == ("invalid", True, "")
-    assert result.exercise.proofs_s > 0
+    assert result.figures[QuorumWrites].proofs_s > 0
     assert row in Path(result.run_dir, "report.txt").read_text()
     assert json.loads(Path(result.run_dir, "results.json").read_text())["facts"]["is_exact"]
 
@@ -59,7 +60,10 @@ def test_a_proof_turns_a_suspicion_into_an_exact_failure(check, haste, name, ano
 def test_a_proof_is_saved_replayed_and_shrunk_like_any_run(task_of, cli):
     result = run_task(task := task_of("late-replication"))
     run_dir = result.run_dir
-    assert run_task(trials.task_of(trials.plan_to_save(task, result))).events_sha256 == result.events_sha256
+    assert (
+        run_task(trials.task_of(trials.plan_to_save(task, result))).provenance.events_sha256
+        == result.provenance.events_sha256
+    )
     assert cli("replay", run_dir).returncode == 1
     shrunk = cli("shrink", run_dir, "--budget", "8s")
     assert "has received it" in shrunk.stdout, shrunk
@@ -75,8 +79,8 @@ def test_a_proof_is_saved_replayed_and_shrunk_like_any_run(task_of, cli):
 )
 def test_a_suspicion_alone_is_no_failure(check, limit):
     result = check("late-replication", **limit)
-    assert (result.valid, result.exercise.proofs_s) == ("valid", 0)
-    assert result.exercise.backed_writes < result.exercise.judged_writes / 2
+    assert (result.valid, result.figures[QuorumWrites].proofs_s) == ("valid", 0)
+    assert result.figures[QuorumWrites].backed_writes < result.figures[QuorumWrites].judged_writes / 2
 
 
 def test_a_proof_that_shows_an_accepted_bug_is_followed_by_the_next(check, tmp_path):
@@ -91,17 +95,17 @@ def test_a_check_that_has_no_time_for_its_proof_is_not_reached(check, monkeypatc
         "splitbrain.harness.search.subjects.cluster.time", SimpleNamespace(monotonic=hours_s.__next__)
     )
     result = check("late-replication", basic_check="no-faults", deadline=Deadline(3600))
-    assert result.is_unreached
-    assert "second run" in result.cut
+    assert result.cut.is_unreached
+    assert "second run" in result.cut.when
 
 
 def test_a_correct_lease_survives_its_proof(check, tmp_path):
     result = check("leases")
-    assert (result.valid, result.exercise.harmless_proofs) == ("valid", {"unconfirmed-read": 1})
+    assert (result.valid, result.figures[QuorumWrites].harmless_proofs) == ("valid", {"unconfirmed-read": 1})
     assert not list(tmp_path.glob("*/plan.json"))
 
 
 def test_all_writes_of_a_correct_store_have_a_majority(check):
-    figures = check("none", "slow-disks").exercise
+    figures = check("none", "slow-disks").figures[QuorumWrites]
     assert (figures.backed_writes, figures.proofs_s) == (figures.judged_writes, 0)
     assert figures.judged_writes > 20

@@ -18,12 +18,12 @@ from splitbrain.harness.clusters.real.supervisor import Supervisor
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import store
 from splitbrain.harness.store.results import read_results
 from splitbrain.nemesis.excuses import EXCUSES
 from tests.support import excused
+from tests.support.execution import execute
 
 ROOT = Path(__file__).parents[3]
 STALL, NODE_STALL = "liveness: updates stall", "liveness: a node stalls"

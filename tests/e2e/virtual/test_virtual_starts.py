@@ -9,7 +9,7 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.definition.config.situations import NO_FAULTS_CHECK
-from splitbrain.harness.run import calibration
+from splitbrain.harness.run.probes import calibration
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.store.performed import performed
 from splitbrain.harness.store.results import read_results

@@ -20,7 +20,7 @@ from splitbrain.checkers.linear.problem import Meter
 from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.workloads.sequential import check_sequential
 from splitbrain.harness.run.checks.failures import find_violations
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
 
 KV = model_by_name("kv")
 assert isinstance(KV, Register)

@@ -13,7 +13,7 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall, HistoryError
 from splitbrain.checkers.judge.stream import check_stream
 from splitbrain.checkers.models import model_by_name
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
 
 pytestmark = pytest.mark.filterwarnings("ignore::splitbrain.checkers.WeakPassWarning")
 

@@ -18,7 +18,7 @@ from splitbrain.checkers.linear.anomalies import NEVER_WRITTEN, OUT_OF_BOUNDS
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.linear.scans import TORN_SCAN
 from splitbrain.checkers.verdict.strength import WeakPassWarning
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
 
 ATOMIC, NON_ATOMIC = "assume=atomic-scans", "assume=non-atomic-scans"
 STORED = {"j": 4, "k1": 1, "k2": 2, "k3": 3}

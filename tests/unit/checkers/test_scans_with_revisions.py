@@ -17,7 +17,7 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.workloads.sequential import check_sequential
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
 from splitbrain.harness.run.prefix_checker import check_prefix
 
 REGISTER, STORE = "revision-register", "revision-kv"

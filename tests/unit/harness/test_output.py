@@ -12,8 +12,8 @@ import splitbrain
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.terminal import EscapingStream
-from splitbrain.harness.run.checks import stats
 from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.progress import stats
 from splitbrain.harness.search.nightly import reports
 from splitbrain.harness.search.nightly.findings import Finding
 

@@ -8,7 +8,7 @@ from splitbrain.harness.clusters.real.node import Incarnation, RealNode
 from splitbrain.harness.definition.drivers.contract import PANICS
 from splitbrain.harness.run.checks import report
 from splitbrain.harness.run.checks.failures import failures_of
-from splitbrain.harness.run.checks.logs import check_node_logs
+from splitbrain.harness.run.checks.nodes.logs import check_node_logs
 from splitbrain.harness.run.checks.signature import normalize
 from splitbrain.harness.search.nightly.settings import NO_SUITES
 from splitbrain.harness.search.reproduce.corpus import VERSION, FailureRecord

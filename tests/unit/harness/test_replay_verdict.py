@@ -9,20 +9,24 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.errors import JSON_VALID
 from splitbrain.harness.search.reproduce import corpus, replay
-from splitbrain.harness.search.subjects.base import CRASH, Result
+from splitbrain.harness.search.subjects.base import CRASH, Result, Totals
 
 SIGNATURE = "linearizable: stale read"
 PASSED_CHECKS = {"linearizable": "valid", "harness": "valid"}
 TRIES = {
-    "pass": Result(0, "valid", faults=1),
-    "small": Result(0, "unknown", faults=1, answered=1, checks=PASSED_CHECKS),
-    "undecided": Result(0, "unknown", faults=1),
+    "pass": Result(0, "valid", totals=Totals(faults=1)),
+    "small": Result(0, "unknown", totals=Totals(faults=1, answered=1), checks=PASSED_CHECKS),
+    "undecided": Result(0, "unknown", totals=Totals(faults=1)),
     "harmless": Result(0, "valid"),
     "crash": Result(
         0, "unknown", signature="harness: crash: boom", broken=(CRASH,), checks={"harness": "unknown"}
     ),
-    "starved": Result(0, "unknown", faults=1, answered=1, checks=PASSED_CHECKS, code="starved"),
-    "stall": Result(0, "unknown", faults=1, answered=1, checks=PASSED_CHECKS, code="unconfirmed-stall"),
+    "starved": Result(
+        0, "unknown", totals=Totals(faults=1, answered=1), checks=PASSED_CHECKS, code="starved"
+    ),
+    "stall": Result(
+        0, "unknown", totals=Totals(faults=1, answered=1), checks=PASSED_CHECKS, code="unconfirmed-stall"
+    ),
     "failure": Result(0, "invalid", signature=SIGNATURE, broken=("linearizable",)),
 }
 

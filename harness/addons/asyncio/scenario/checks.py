@@ -19,8 +19,8 @@ from splitbrain.harness.addons.asyncio.sim.isolation.modules import is_user_file
 from splitbrain.harness.definition.config.credentials.masking import mask
 from splitbrain.harness.errors import InternalError
 from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.progress.stats import check_operations
 from splitbrain.harness.run.checks.signature import normalize
-from splitbrain.harness.run.checks.stats import check_operations
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
 
 

@@ -55,12 +55,13 @@ from splitbrain.harness.addons.asyncio.sim.world import World
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.run.checks.base import Check, merged, weak_passes
-from splitbrain.harness.run.checks.completion import check_harness
-from splitbrain.harness.run.checks.effect import check_faults, without_effect
-from splitbrain.harness.run.checks.properties import check_properties
+from splitbrain.harness.run.checks.coverage.effect import check_faults, without_effect
+from splitbrain.harness.run.checks.nodes.completion import check_harness
+from splitbrain.harness.run.checks.nodes.properties import check_properties
 from splitbrain.harness.seeds import Reseed
 from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
+from splitbrain.harness.store.check_kinds import check_kind
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.plan.composition import kinds_in, parse
@@ -137,7 +138,7 @@ class Ran(Judged):
         shown = [
             check
             for check in checks
-            if check.valid != "valid" and (valid != "invalid" or check.name not in ("stats", "faults"))
+            if check.valid != "valid" and not (valid == "invalid" and check_kind(check.name).shows_no_bug)
         ]
         lines = tuple(line for check in shown for line in check.lines)
         return replace(self, valid=valid, lines=lines[:LINES_MAX], checks=tuple(checks))

@@ -13,9 +13,9 @@ from splitbrain.checkers.judge.decision import judge
 from splitbrain.harness.addons.asyncio.scenario.checks import check_recorded
 from splitbrain.harness.definition.config.declarations import declared_mapping, declared_meanings
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.decoding import Cut, check_decoding, cuts_of
-from splitbrain.harness.run.checks.linearizable import check_model, in_terms_of_runs
-from splitbrain.harness.run.checks.workload import check_of_verdict
+from splitbrain.harness.run.checks.history.linearizable import check_model, in_terms_of_runs
+from splitbrain.harness.run.checks.history.workload import check_of_verdict
+from splitbrain.harness.run.checks.nodes.decoding import Cut, check_decoding, cuts_of
 from splitbrain.harness.store.facts import RunRecord
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain import Verdict, check
 from splitbrain.checkers import History, Op
-from splitbrain.harness.run.checks.linearizable import checker_failure
+from splitbrain.harness.run.checks.history.linearizable import checker_failure
 
 # Each case has sequential operations (f, argument, result), and the positions of those that prove the anomaly.
 CASES = {

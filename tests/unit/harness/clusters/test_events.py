@@ -10,7 +10,7 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.definition.drivers.raft.service import RaftService
-from splitbrain.harness.run.checks.election_safety import violations
+from splitbrain.harness.run.checks.nodes.election_safety import violations
 from splitbrain.harness.store.node_events import NodeEvent, encode
 
 

@@ -14,7 +14,7 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.definition.drivers.contract import PANICS
-from splitbrain.harness.run.checks.logs import check_node_logs
+from splitbrain.harness.run.checks.nodes.logs import check_node_logs
 from splitbrain.harness.search.nightly.settings import Settings
 from splitbrain.harness.search.reproduce.corpus import VERSION, FailureRecord
 from splitbrain.harness.search.subjects.base import result_of

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch
-from splitbrain.harness.run.checks.replicas import check_replicas
+from splitbrain.harness.run.checks.nodes.replicas import check_replicas
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.nemesis.excuses import DISK_ERROR, Grant

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.clusters.real import replicas as module
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch
-from splitbrain.harness.run.checks.replicas import check_replicas
+from splitbrain.harness.run.checks.nodes.replicas import check_replicas
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.replicas import POSITIONS_MAX, Replicas
 

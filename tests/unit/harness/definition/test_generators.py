@@ -46,8 +46,8 @@ from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.generators.base import PENDING, Context, Draws
 from splitbrain.harness.definition.workloads import WORKLOADS, settings_of
-from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
+from tests.support.execution import execute
 
 
 def fs(events):

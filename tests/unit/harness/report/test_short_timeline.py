@@ -8,11 +8,11 @@ import pytest
 from splitbrain.checkers import Op
 from splitbrain.checkers.models import Register
 from splitbrain.harness.report.timeline import excerpt
-from splitbrain.harness.run.checks import recovery
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.failures import failures_of
 from splitbrain.harness.run.checks.findings import ReplicasDiffer
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
+from splitbrain.harness.run.checks.progress import recovery
 from splitbrain.harness.store.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.store.failure import Failure
 from splitbrain.harness.store.node_events import NodeEvent

@@ -6,7 +6,7 @@ import splitbrain
 from splitbrain.harness.definition.drivers.base import Outcome
 from splitbrain.harness.definition.drivers.contract import IS_SETTLED
 from splitbrain.harness.definition.plan.components import resolve
-from splitbrain.harness.run.settling import SETTLE_S, Settling
+from splitbrain.harness.run.probes.settling import SETTLE_S, Settling
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from tests.support import payments
 from tests.support.planning import fitted

@@ -2,7 +2,7 @@
 
 import itertools
 
-from splitbrain.harness.run.checks.availability import SHARE_OUT_IN_ALL_MAX
+from splitbrain.harness.run.checks.progress.availability import SHARE_OUT_IN_ALL_MAX
 from splitbrain.harness.run.faults.pace import ApplicationPace
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.facts import FaultRecord

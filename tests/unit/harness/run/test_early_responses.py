@@ -5,13 +5,13 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Op
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.run.checks.exercise import Exercise
 from splitbrain.harness.run.early_responses import FIRST_READS, judge
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.sweep.loop import run_tasks, unique_label
 from splitbrain.harness.search.sweep.proof_budget import HARMLESS_MAX, ProofBudget
 from splitbrain.harness.store.quorums import Step
+from tests.support.figures import all_figures
 
 ROUND_TRIP = "ab 10 20, ba 40 50"
 
@@ -82,7 +82,7 @@ def test_proofs_get_a_fifth_of_the_time_until_they_have_proved_harmless():
     for _ in range(HARMLESS_MAX):
         assert (budget.has_time, budget.harmless_kinds()) == (True, ())
         budget.observe(
-            Result(0, "valid", wall_seconds=2, exercise=Exercise(proofs_s=1, harmless_proofs={"k": 1}))
+            Result(0, "valid", wall_seconds=2, figures=all_figures(proofs_s=1, harmless_proofs={"k": 1}))
         )
         assert not budget.has_time
         budget.observe(Result(1, "valid", wall_seconds=3))
@@ -95,8 +95,8 @@ def test_the_runs_of_a_nightly_suite_share_one_budget():
 
     def work(task):
         allowed.append((task.may_prove, task.harmless_suspicions))
-        figures = Exercise(proofs_s=1, harmless_proofs={"k": HARMLESS_MAX})
-        return Result(0, "valid", wall_seconds=2, exercise=figures).labelled(task)
+        figures = all_figures(proofs_s=1, harmless_proofs={"k": HARMLESS_MAX})
+        return Result(0, "valid", wall_seconds=2, figures=figures).labelled(task)
 
     list(run_tasks((replace(task, suite=unique_label(task, n)) for n, task in enumerate(tasks)), work=work))
     assert allowed == [(True, ()), (False, ("k",)), (True, ())]

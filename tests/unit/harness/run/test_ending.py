@@ -81,7 +81,7 @@ def run_until(reasons, monkeypatch, budget=None):
     is_halted = record.ending.reason >= Reason.INTERRUPT  # simulated time has stopped, so no heal can finish
     assert is_halted or all(fault.stopped_ns for fault in record.faults if fault.started_ns)
     load_s = record.ending.at_ms / 1000 if record.ending else config.time_limit_s
-    checks = check_run(recorder.ops, resolve(replace(config, time_limit_s=load_s)), recorder, record)
+    checks = check_run(recorder.ops, resolve(replace(config, time_limit_s=load_s)), recorder, record).checks
     return record, checks, recorder.ops
 
 
@@ -139,7 +139,7 @@ def verdict_without_n2(monkeypatch, **observed):
     monkeypatch.setattr(cluster, "observations", observations)
     monkeypatch.setattr(runner, "RunRecord", lambda **_fields: record)
     runner.run(plan, cluster, components, recorder, QuietProgress())
-    return merged(check_run(recorder.ops, components, recorder, record))
+    return merged(check_run(recorder.ops, components, recorder, record).checks)
 
 
 @pytest.mark.parametrize(("interference", "valid"), [([], "invalid"), (["n2 was paused"], "unknown")])

@@ -10,8 +10,8 @@ from splitbrain import Config, Op, System
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.definition.plan.operations import PlannedOp
-from splitbrain.harness.run import majorities
-from splitbrain.harness.run.checks.recovery import check_recovery
+from splitbrain.harness.run.checks.progress.recovery import check_recovery
+from splitbrain.harness.run.probes import majorities
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.nemesis.node_exits import NodeExit

@@ -19,7 +19,7 @@ from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.run_kinds import configure_seed
 from splitbrain.harness.definition.plan.sweep import Sweep
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.run import calibration
+from splitbrain.harness.run.probes import calibration
 from splitbrain.harness.search.nightly import schedule, settings
 from splitbrain.harness.search.subjects import fitting
 from splitbrain.harness.search.subjects.base import Task

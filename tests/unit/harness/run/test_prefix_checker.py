@@ -14,7 +14,7 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers import by_name
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run.checks.base import merged
-from splitbrain.harness.run.checks.election_safety import violations_so_far
+from splitbrain.harness.run.checks.nodes.election_safety import violations_so_far
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.prefix_checker import PrefixChecker, check_prefix, judges_prefixes
 from splitbrain.harness.store.ending import Ending, Reason

@@ -8,8 +8,8 @@ from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.run import runner
-from splitbrain.harness.run.checks.completion import check_harness
-from splitbrain.harness.run.checks.node_invariants import check_invariants
+from splitbrain.harness.run.checks.nodes.completion import check_harness
+from splitbrain.harness.run.checks.nodes.invariants import check_invariants
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store.ending import Reason
 from splitbrain.harness.store.recorder import MemoryRecorder

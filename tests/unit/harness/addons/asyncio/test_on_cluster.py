@@ -10,8 +10,8 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.addons.asyncio.simulate import SimulationFailed
-from splitbrain.harness.run.checks import workload
 from splitbrain.harness.run.checks.base import Check
+from splitbrain.harness.run.checks.history import workload
 
 
 def on_raft(store, **settings):

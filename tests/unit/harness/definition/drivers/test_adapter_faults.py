@@ -18,8 +18,8 @@ from splitbrain.harness.definition.drivers.contract import PANICS
 from splitbrain.harness.definition.drivers.custom_faults import faults_of
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.run.checks.logs import check_node_logs
-from splitbrain.harness.run.checks.workload import check_workload
+from splitbrain.harness.run.checks.history.workload import check_workload
+from splitbrain.harness.run.checks.nodes.logs import check_node_logs
 from splitbrain.harness.run.faults.roles import Roles
 from splitbrain.harness.search.subjects import fitting
 from splitbrain.harness.store.facts import RunRecord

@@ -12,21 +12,24 @@ from splitbrain.harness import cli
 from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.next_steps import Origin
 from splitbrain.harness.definition.config import DEFAULT_FAULTS, flags, obstacles
-from splitbrain.harness.definition.config.obstacles import Cause, Obstacle
+from splitbrain.harness.definition.config.obstacles import Cause
 from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.model import profile_of
 from splitbrain.harness.definition.plan.run_table import ROWS
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.checks import availability, gaps, reach
-from splitbrain.harness.run.checks.exercise import Exercise
-from splitbrain.harness.run.checks.exercise_figures import exercise_of
+from splitbrain.harness.run.checks.coverage import gaps, reach
+from splitbrain.harness.run.checks.coverage.obstacles import explain
+from splitbrain.harness.run.checks.coverage.untested import Untested
+from splitbrain.harness.run.checks.figures import AllFigures
 from splitbrain.harness.search import migrations
 from splitbrain.harness.search.subjects import settings
 from splitbrain.harness.search.subjects.base import Result, Task
-from splitbrain.harness.search.subjects.cluster import _with_kinds
+from splitbrain.harness.search.subjects.cluster import _with_kind
 from splitbrain.harness.search.subjects.prepare import prepare
-from splitbrain.harness.search.sweep.tally import Tally
+from splitbrain.harness.search.sweep import left_out
+from splitbrain.harness.search.sweep.tally import Required
 from splitbrain.harness.store.facts import RunRecord
+from tests.support.figures import all_figures, counted_figures
 
 ADAPTER = """
 from splitbrain import System
@@ -58,8 +61,12 @@ def figures_of(sweep):
     """Return the figures of a seed in which nothing happened, so that it has every gap."""
     config = sweep.config_of(0)
     record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
-    figures = exercise_of([], system_of(config), config, record, availability.measure([], [], 1))
-    return _with_kinds(Result(0, "valid", exercise=figures), Task(sweep, 0)).exercise
+    result = _with_kind(Result(0, "valid", figures=counted_figures([], config, record)), Task(sweep, 0))
+    return coverage_of(result.figures, sweep)
+
+
+def coverage_of(figures, sweep):
+    return left_out.explain(figures, sweep, has_seeds=True, has_checks=False)
 
 
 def gaps_of(sweep):
@@ -110,32 +117,21 @@ def test_rewording_changes_no_cause(prepared, words):
         return {name: replace(obstacle, reason="too few seeds ran") for name, obstacle in by_name.items()}
 
     def causes(figures):
-        return {(gap.key, gap.obstacle.cause) for gap in gaps.gaps_of(figures + figures, is_campaign=True)}
+        return {(gap.key, gap.obstacle.cause) for gap in gaps.gaps_of(figures, is_campaign=True)}
 
     figures = figures_of(prepared(words))
     changed = replace(figures, obstacles=reworded(figures.obstacles), skipped=reworded(figures.skipped))
     assert causes(changed) == causes(figures)
 
 
-def test_the_released_fields_alone_give_the_same_causes(prepared):
-    figures = figures_of(prepared("--fault pause"))
-    stored = msgspec.to_builtins(
-        msgspec.structs.replace(figures, obstacles={}, skipped={}, narrowing=None)
-    ) | {
-        "gaps": {key: str(obstacle) for key, obstacle in figures.obstacles.items()},
-        "causes": {key: obstacle.cause for key, obstacle in figures.obstacles.items()},
-        "left_out": {kind: str(obstacle) for kind, obstacle in figures.skipped.items()},
-        "left_out_causes": {str(obstacle): obstacle.cause for obstacle in figures.skipped.values()},
-        "narrowed_by": figures.narrowing.reason,
-    }
-    line = msgspec.json.encode({"seed": 1, "valid": "valid", "exercise": stored})
-    old = migrations.sweep_result(line, "db").exercise
-    before, after = (
-        {gap.key: gap.obstacle.cause for gap in gaps.gaps_of(one, is_campaign=True) if gap.key}
-        for one in (figures, Exercise() + old)
-    )
-    assert before == after
-    assert reach.to_json(old)["left_out"] == stored["left_out"]
+@pytest.mark.parametrize("field", ["gaps", "obstacles"])
+def test_the_results_of_a_release_give_the_same_gaps(prepared, field):
+    sweep = prepared("--fault pause")
+    coverage = figures_of(sweep)
+    texts = {key: str(obstacle) for key, obstacle in coverage.obstacles.items()}
+    line = {"seed": 1, "valid": "valid", "exercise": coverage.figures.to_json() | {field: texts}}
+    old = migrations.sweep_result(msgspec.to_builtins(line), "db").figures
+    assert reach.to_json(coverage_of(old, sweep)) == reach.to_json(coverage)
 
 
 @pytest.mark.parametrize("system", ["raft", "redis", "pysyncobj"])
@@ -200,13 +196,11 @@ def test_a_pass_names_the_first_gaps_that_the_user_can_close(prepared):
     assert row.text.endswith(f" and {sum(gap.is_closable for gap in listed) - 3} more; see --verbose")
 
 
-def test_a_run_that_saw_the_obstacle_decides_the_cause():
-    blind, seeing = (
-        Exercise(profile="p", obstacles={obstacles.DELETES: Obstacle(cause)})
-        for cause in (Cause.SEEDS, Cause.ADAPTER)
-    )
+def test_a_run_that_saw_the_obstacle_decides_the_cause(prepared):
+    blind = AllFigures(Untested(1, {obstacles.DELETES: 1}))
+    seeing = blind.replace(Untested, sent=("delete",), unsupported=("delete",))
     for total in (blind + seeing, seeing + blind):
-        assert total.obstacles == seeing.obstacles
+        assert "is not implemented" in coverage_of(total, prepared()).obstacles[obstacles.DELETES].reason
 
 
 def test_an_added_fault_keeps_every_kind_of_run_and_must_take_effect(prepared):
@@ -214,7 +208,7 @@ def test_an_added_fault_keeps_every_kind_of_run_and_must_take_effect(prepared):
     assert running(added) == running(default) | {"leader-clock"}
     pairs = [(default.config_of(seed).faults, added.config_of(seed).faults) for seed in range(6)]
     assert {new[len(old) :] for old, new in pairs if new[: len(old)] == old} == {(), ("clock",)}
-    assert Tally.of(added.config, added.explicit).required_faults == ("clock",)
+    assert Required.of(added.config, added.explicit).faults == ("clock",)
     assert "--add-fault" not in settings.rerun_command(added.config_of(0), 0)
 
 
@@ -228,23 +222,27 @@ def test_a_single_run_adds_a_fault_to_the_defaults(prepared):
 def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared):
     config = prepared().config_of(0)
     record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
-    figures = exercise_of(
-        [], system_of(config), replace(config, cluster="external"), record, availability.measure([], [], 1)
+    figures = explain(
+        counted_figures([], config, record), system_of(config), replace(config, cluster="external")
     )
     assert {figures.obstacles[key].cause for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
     assert figures.obstacles[obstacles.DELETES].cause is Cause.ADAPTER
 
 
 def test_unused_workloads_need_only_a_setting():
-    figures = Exercise(workloads={"register": 1, "set": 0, "bank": 0, "queue": 0, "log": 0})
+    figures = gaps.Coverage(all_figures(workloads={"register": 1, "set": 0, "bank": 0, "queue": 0, "log": 0}))
     (gap,) = gaps.gaps_of(figures, is_campaign=True)
     assert gap.obstacle.cause is Cause.SETTING
     assert gap.description.endswith("set, bank, queue, log")
 
 
 def test_the_gap_of_unused_workloads_names_the_one_that_its_step_runs():
-    (before,) = gaps.gaps_of(Exercise(workloads={"register": 1, "set": 0, "counter": 0}), is_campaign=True)
-    (after,) = gaps.gaps_of(Exercise(workloads={"register": 1, "set": 1, "counter": 0}), is_campaign=True)
+    (before,) = gaps.gaps_of(
+        gaps.Coverage(all_figures(workloads={"register": 1, "set": 0, "counter": 0})), is_campaign=True
+    )
+    (after,) = gaps.gaps_of(
+        gaps.Coverage(all_figures(workloads={"register": 1, "set": 1, "counter": 0})), is_campaign=True
+    )
     assert before.title == "the workload set"
     assert before.obstacle.gives == ("--workload", "set")
     assert after.title == "the workload counter"

@@ -27,7 +27,7 @@ def run(plan):
     cluster = make_cluster(plan, system)
     recorder = MemoryRecorder(cluster.now_ns)
     record = runner.run(plan, cluster, resolve(plan.config), recorder, QuietProgress())
-    return record, judge.check_run(recorder.ops, resolve(plan.config), recorder, record)
+    return record, judge.check_run(recorder.ops, resolve(plan.config), recorder, record).checks
 
 
 @pytest.fixture

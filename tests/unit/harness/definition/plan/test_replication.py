@@ -16,17 +16,18 @@ from splitbrain.harness.definition.plan.option_values import low_thresholds
 from splitbrain.harness.definition.plan.run_table import Group
 from splitbrain.harness.definition.plan.sweep import Sweep
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.checks import reach
-from splitbrain.harness.run.checks.exercise import Exercise
+from splitbrain.harness.run.checks.coverage import reach
 from splitbrain.harness.search.subjects import settings
 from splitbrain.harness.search.subjects.base import Result, Task
-from splitbrain.harness.search.subjects.cluster import _with_kinds
+from splitbrain.harness.search.subjects.cluster import _with_kind
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
+from splitbrain.harness.search.sweep import left_out
 from splitbrain.harness.search.sweep.loop import Campaign
-from splitbrain.harness.search.sweep.tally import Tally
+from splitbrain.harness.search.sweep.tally import Required, Tally
 from splitbrain.harness.search.sweep.time_budget import TimeBudget
 from splitbrain.nemesis.plan.faults import Kill, Partition, Pause, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
+from tests.support.figures import all_figures
 
 LEADS = "def leads(self, node): ..."
 DURABLE = "survives = ['power-loss']"
@@ -140,13 +141,14 @@ def test_a_seed_has_the_fault_of_its_kind(sweep_of):
 
 
 def test_the_reach_names_each_kind_that_no_seed_has_run(sweep_of):
-    sweep, result = sweep_of(LEADS), Result(0, "valid", exercise=Exercise(profile="database"))
-    first, second = (_with_kinds(result, Task(sweep, seed)).exercise for seed in (0, 3))
-    found = reach.to_json(first + second)
+    sweep, result = sweep_of(LEADS), Result(0, "valid", figures=all_figures(profile="database"))
+    first, second = (_with_kind(result, Task(sweep, seed)).figures for seed in (0, 3))
+    coverage = left_out.explain(first + second, sweep, has_seeds=True, has_checks=False)
+    found = reach.to_json(coverage)
     assert found["kinds"] == {"leader-changes": 1, "crashes": 1}
     assert not found["kinds"].keys() & found["left_out"].keys()
     assert found["left_out"]["retries"] == obstacles.TOO_FEW_SEEDS.reason
-    assert any("needs your adapter" in line and "disk-errors" in line for line in reach.lines(first + second))
+    assert any("needs your adapter" in line and "disk-errors" in line for line in reach.lines(coverage))
 
 
 def test_a_swarm_adds_no_fault_to_those_that_the_user_named():
@@ -276,7 +278,7 @@ def test_one_node_survives_all_kills_if_a_total_outage_needs_an_operator(sweep_o
 
 def test_default_faults_that_seeds_replace_are_not_required(sweep_of):
     sweep = sweep_of("persists_data = False")
-    assert Tally.of(sweep.config, sweep.explicit).required_faults == ()
+    assert Required.of(sweep.config, sweep.explicit).faults == ()
 
 
 @pytest.mark.parametrize(

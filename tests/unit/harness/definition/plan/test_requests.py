@@ -13,16 +13,19 @@ from splitbrain.harness.definition.choices import Choices
 from splitbrain.harness.definition.config import Config, Resolved, obstacles
 from splitbrain.harness.definition.drivers import declarations, serving
 from splitbrain.harness.definition.drivers.contract import UNSUPPORTED, Node, System
-from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.definition.plan.model import profile_of
 from splitbrain.harness.definition.plan.requests import propose_operations
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.checks import reach
-from splitbrain.harness.run.checks.exercise import Exercise
-from splitbrain.harness.run.checks.request_gaps import excused_operations, operation_gaps
+from splitbrain.harness.run.checks.coverage import reach
+from splitbrain.harness.run.checks.coverage.gaps import Coverage
+from splitbrain.harness.run.checks.coverage.untested import Untested
+from splitbrain.harness.run.checks.progress.request_errors import excused_operations
 from splitbrain.harness.search.subjects.prepare import Prepared, prepare
+from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.systems.adapters.etcd import Etcd
 from splitbrain.nemesis.plan.faults import Custom
+from tests.support.figures import all_figures, counted_figures
 
 BOTH = {"delete": True, "scan": True}
 
@@ -163,17 +166,18 @@ def test_deletes_that_all_fail_are_a_gap_and_only_faults_excuse_them(error: str,
     config = Config(system="etcd", cluster="local", workload_options=BOTH)
     ops = [Op(0, 0, 0, "info", "write", error="timeout"), Op(1, 1, 1, "info", "delete", error=error)]
     assert ("delete" in excused_operations(ops, config)) == is_excused
-    assert set(operation_gaps([*ops, Op(2, 2, 2, "ok", "scan")], system_of(config), config)) == {
-        obstacles.DELETES
-    }
+    record = RunRecord(nodes=("n1",), profile=profile_of(config))
+    untested = counted_figures([*ops, Op(2, 2, 2, "ok", "scan")], config, record)[Untested].subjects()
+    assert obstacles.DELETES in untested
+    assert obstacles.SCANS not in untested
 
 
 def test_the_reach_names_workloads_that_no_run_had() -> None:
     first, second = (
-        Exercise(profile="database", workloads={"register": 0, "set": 0, "watch": 0, name: 1})
+        all_figures(profile="database", workloads={"register": 0, "set": 0, "watch": 0, name: 1})
         for name in ("register", "set")
     )
-    assert "did not run: watch;" in "\n".join(reach.lines(first + second))
+    assert "did not run: watch;" in "\n".join(reach.lines(Coverage(first + second)))
 
 
 @pytest.mark.parametrize(

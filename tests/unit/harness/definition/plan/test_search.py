@@ -159,7 +159,7 @@ def test_the_plan_of_a_varied_seed_repeats_it():
     again = msgspec.json.decode(plans.encode(plan), type=plans.Plan)
     assert again == plan
     one, two = (run_task(Task(Prepared(plan.config), 5, plan=plan, keep=False)) for plan in (plan, again))
-    assert (one.ops, one.answered, one.sim_seconds) == (two.ops, two.answered, two.sim_seconds)
+    assert one.totals == two.totals
 
 
 def test_options_of_the_system_reach_its_nodes():

@@ -19,8 +19,8 @@ from splitbrain.harness.definition.plan.search import nondefault_settings
 from splitbrain.harness.report.timeline import cluster
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.text import ROWS_MAX, render
-from splitbrain.harness.run.checks.linearizable import check_model
-from splitbrain.harness.run.checks.workload import check_with
+from splitbrain.harness.run.checks.history.linearizable import check_model
+from splitbrain.harness.run.checks.history.workload import check_with
 from splitbrain.harness.search.shrink import edits
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task

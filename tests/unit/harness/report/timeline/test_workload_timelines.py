@@ -6,7 +6,7 @@ from splitbrain import Config, draw_plan
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK
 from splitbrain.harness.run.checks.failures import failures_of
-from splitbrain.harness.run.checks.workload import check_workload
+from splitbrain.harness.run.checks.history.workload import check_workload
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.store.events import NEMESIS
 from tests.tiers import cases, found_within

@@ -8,8 +8,9 @@ from splitbrain.checkers import Op
 from splitbrain.harness.definition.config import Config, Resolved
 from splitbrain.harness.definition.plan.components import resolve
 from splitbrain.harness.report.timeline.explanation import broken_promise
-from splitbrain.harness.run.checks import agreement, report
-from splitbrain.harness.run.checks.workload import check_workload
+from splitbrain.harness.run.checks import report
+from splitbrain.harness.run.checks.history import agreement
+from splitbrain.harness.run.checks.history.workload import check_workload
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.subjects.prepare import prepare
 from splitbrain.harness.search.sweep.checklist import Checklist

@@ -11,27 +11,19 @@ from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.report import page, summary
-from splitbrain.harness.run.checks import (
-    budget,
-    disruptions,
-    effect,
-    judge,
-    linearizable,
-    logs,
-    progress,
-    stalls,
-    stats,
-    stopped,
-    workload,
-)
-from splitbrain.harness.run.execute import execute
+from splitbrain.harness.run.checks import judge
+from splitbrain.harness.run.checks.coverage import budget, effect
+from splitbrain.harness.run.checks.history import linearizable, stopped, workload
+from splitbrain.harness.run.checks.nodes import logs
+from splitbrain.harness.run.checks.progress import disruptions, liveness, stalls, stats
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.search.subjects.base import effects_of, result_of
+from splitbrain.harness.search.subjects.base import result_of
 from splitbrain.harness.search.subjects.shrinking import stored_timeline
 from splitbrain.harness.store import store
 from splitbrain.harness.store.check_kinds import KINDS, check_kind
 from splitbrain.harness.store.failure import CRASH
 from splitbrain.harness.store.results import read_results
+from tests.support.execution import execute
 from tests.support.made_up_runs import CASES, Case, sealed_run, stale_read
 
 EACH_MODULE = pytest.mark.parametrize("module", judge.CHECKS, ids=lambda module: module.CHECK)
@@ -41,7 +33,9 @@ def emitted_names():
     """Return the names of the judge's modules, and each name that the source gives to a `Check` as a literal."""
     names = {module.CHECK for module in (*judge.CHECKS, stopped)}
     for file in Path(harness.__file__).parent.rglob("*.py"):
-        names.update(re.findall(r'Check(?:\.of)?\(\s*"([\w-]+)"', file.read_text(encoding="utf-8")))
+        names.update(
+            re.findall(r'(?:Check(?:\.of)?|crashed)\(\s*"([\w-]+)"', file.read_text(encoding="utf-8"))
+        )
     return names
 
 
@@ -117,6 +111,14 @@ def test_a_mistake_deep_in_a_check_affects_no_other(
     assert stored[invalid] == "invalid"
 
 
+@pytest.mark.parametrize("module", [*judge.COUNTS, stats, effect], ids=lambda module: module.__name__)
+def test_a_mistake_in_counting_makes_a_pass_unknown(module, verdicts_of_pass, monkeypatch, tmp_path):
+    monkeypatch.setattr(module, "count", mistake)
+    run = sealed_run(CASES["pass"], tmp_path)
+    assert verdicts(run) == verdicts_of_pass | {"figures": "unknown"}
+    assert read_results(run.run_dir).code == "checker-error"
+
+
 def test_a_failure_that_cannot_be_located_is_still_stored(monkeypatch, tmp_path):
     monkeypatch.setattr(logs, "locate", mistake)
     results = read_results(sealed_run(CASES["logs"], tmp_path).run_dir)
@@ -125,7 +127,7 @@ def test_a_failure_that_cannot_be_located_is_still_stored(monkeypatch, tmp_path)
 
 
 def test_a_pass_that_cannot_be_described_is_still_stored(monkeypatch, tmp_path):
-    monkeypatch.setattr(progress, "pass_lines", mistake)
+    monkeypatch.setattr(liveness, "pass_lines", mistake)
     run = sealed_run(CASES["pass"], tmp_path)
     assert "liveness crashed: IndexError" in (run.run_dir / "report.txt").read_text()
 
@@ -133,7 +135,7 @@ def test_a_pass_that_cannot_be_described_is_still_stored(monkeypatch, tmp_path):
 def test_a_sweep_counts_no_effect_of_a_fault_whose_check_crashed(monkeypatch, tmp_path):
     monkeypatch.setattr(effect, "evaluate", mistake)
     run = sealed_run(CASES["pass"], tmp_path)
-    assert effects_of(["kill"], run.checks) == {"kill": "its check crashed"}
+    assert run.coverage.figures[effect.Effects].effects == {"kill": "its check crashed"}
 
 
 def test_the_timeline_of_an_ignored_removal_has_its_rule_and_no_final_read(tmp_path):

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness.report import axes, plot
-from splitbrain.harness.run.checks.effect import Span
+from splitbrain.harness.run.checks.spans import Span
 from splitbrain.harness.store import migrations
 from splitbrain.harness.store.results import StoredFault
 from splitbrain.nemesis.excuses import NEVER_NS

@@ -4,10 +4,10 @@ import pytest
 
 from splitbrain import Config, Op, Verdict, draw_plan
 from splitbrain.checkers.models import model_by_name
-from splitbrain.harness.run.checks import linearizable
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.completion import check_harness
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history import linearizable
+from splitbrain.harness.run.checks.history.linearizable import check_model
+from splitbrain.harness.run.checks.nodes.completion import check_harness
 from splitbrain.harness.run.checks.signature import signature
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.store.facts import RunRecord

@@ -9,16 +9,16 @@ import splitbrain
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.verdict.unknown import REASONS
 from splitbrain.harness.definition.config import Config
-from splitbrain.harness.run.checks.availability import check_availability
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.completion import check_harness
-from splitbrain.harness.run.checks.disk import check_disk
-from splitbrain.harness.run.checks.effect import spans_of
-from splitbrain.harness.run.checks.stats import check_operations
+from splitbrain.harness.run.checks.nodes.completion import check_harness
+from splitbrain.harness.run.checks.nodes.disk import check_disk
+from splitbrain.harness.run.checks.progress.availability import check_availability
+from splitbrain.harness.run.checks.progress.stats import attempts_in, check_operations
+from splitbrain.harness.run.checks.spans import spans_of
 from splitbrain.harness.search.subjects.base import Task, result_of
 from splitbrain.harness.search.subjects.prepare import Prepared
+from splitbrain.harness.search.sweep.futility import GIVEN_UP_AFTER
 from splitbrain.harness.search.sweep.loop import Campaign
-from splitbrain.harness.search.sweep.tally import GIVEN_UP_AFTER
 from splitbrain.harness.store.facts import MAPPED_FILE, DiskLoss, RunRecord
 
 ROOT = Path(__file__).parents[5]
@@ -136,8 +136,11 @@ def test_volatile_files_are_advised_for_a_mapped_file(unseen, helps):
 )
 def test_a_sweep_stops_only_if_all_seeds_fail_alike(check_of, seeds):
     campaign = Campaign(Task(Prepared(Config()), 0))
-    results = list(
-        campaign.run(range(12), work=lambda task: result_of(task.seed, [check_of(task.seed)], "db"))
-    )
+
+    def work(task):
+        checks = [check_of(task.seed)]
+        return result_of(task.seed, checks, "db", [attempts_in(checks)])
+
+    results = list(campaign.run(range(12), work=work))
     assert (len(results), campaign.tally.code) == (seeds, results[-1].code)
     assert campaign.tally.gaps()[0].startswith("stopped early") is (seeds < 12)

@@ -14,15 +14,16 @@ from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.definition.plan.liveness import LivenessRecord
 from splitbrain.harness.definition.plan.operations import LivenessPlan
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.checks import progress, report
-from splitbrain.harness.run.checks.completion import check_harness
-from splitbrain.harness.run.checks.effect import check_faults
+from splitbrain.harness.run.checks import report
+from splitbrain.harness.run.checks.coverage.effect import check_faults
 from splitbrain.harness.run.checks.findings import FaultWithoutEffect, Reason
 from splitbrain.harness.run.checks.migrations import signature_of
-from splitbrain.harness.run.checks.node_invariants import check_invariants
-from splitbrain.harness.run.checks.replicas import check_replicas
+from splitbrain.harness.run.checks.nodes.completion import check_harness
+from splitbrain.harness.run.checks.nodes.invariants import check_invariants
+from splitbrain.harness.run.checks.nodes.replicas import check_replicas
+from splitbrain.harness.run.checks.progress import liveness as progress
+from splitbrain.harness.run.checks.progress.stats import check_operations
 from splitbrain.harness.run.checks.signature import describe, signature
-from splitbrain.harness.run.checks.stats import check_operations
 from splitbrain.harness.store.facts import RunRecord
 from splitbrain.harness.store.replica_progress import Lag
 from splitbrain.harness.store.replicas import Replicas

@@ -9,19 +9,19 @@ from splitbrain.checkers.models import model_by_name
 from splitbrain.harness.clusters.real.log_patterns import MATCHES_MAX, LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.run.checks.base import Check
-from splitbrain.harness.run.checks.linearizable import check_model
+from splitbrain.harness.run.checks.history.linearizable import check_model
 from splitbrain.harness.search.nightly import settings
 from splitbrain.harness.search.nightly.acceptance import Acceptance, difference, entry_of
 from splitbrain.harness.search.nightly.findings import Finding
 from splitbrain.harness.search.reproduce.corpus import VERSION, FailureRecord, Saved
-from splitbrain.harness.search.subjects.base import Result, result_of
+from splitbrain.harness.search.subjects.base import BugDetails, Result, result_of
 from splitbrain.harness.search.subjects.circumstances import with_circumstances
 from splitbrain.harness.store.circumstance import Circumstance
 from splitbrain.harness.store.node_events import NodeEvent
 
 STALE = "linearizable: stale read (db)"
 PANIC = Check("logs", "invalid", (), {"anomaly": "panic"})
-CRASH = Check("harness", "unknown", (), {"anomaly": "crash: out of range"})
+CRASH = Check("harness", "unknown", (), {"anomaly": "crash: out of range"}, is_crash=True)
 
 
 def parse(text):
@@ -114,12 +114,14 @@ def run_of(steps, nodes=1, checks=()):
     ],
 )
 def test_the_stale_reads_of_lost_values(steps, nodes, is_lost):
-    assert (Circumstance.LOST_VALUE in run_of(steps, nodes).circumstances[STALE]) is is_lost
+    assert (Circumstance.LOST_VALUE in run_of(steps, nodes).circumstances_of(STALE)) is is_lost
 
 
 def test_a_broken_invariant_shows_that_a_new_leader_has_lost_a_value():
     broken = Check("invariants", "invalid", (), {"anomaly": "Leader Completeness"})
-    assert Circumstance.LOST_VALUE in run_of("w:a:1 elect r:a:-:n2 w:a:2", 3, [broken]).circumstances[STALE]
+    assert Circumstance.LOST_VALUE in run_of("w:a:1 elect r:a:-:n2 w:a:2", 3, [broken]).circumstances_of(
+        STALE
+    )
 
 
 def test_each_bug_of_a_run_has_its_own_evidence():
@@ -169,7 +171,14 @@ def test_the_folder_of_a_lost_write_judges_stale_reads_without_a_night(tmp_path,
 )
 def test_only_an_evident_difference_counts(saved, seen, state, differs):
     finding = SimpleNamespace(saved=SimpleNamespace(circumstances_of=lambda _: parse(saved)), state=state)
-    assert bool(difference(finding, Result(0, "invalid", "a", circumstances={"a": parse(seen)}))) is differs
+    assert (
+        bool(
+            difference(
+                finding, Result(0, "invalid", "a", bug_details=BugDetails(circumstances={"a": parse(seen)}))
+            )
+        )
+        is differs
+    )
 
 
 @pytest.mark.parametrize(("node", "at_s", "bugs"), [("n1", 1.1, 1), ("n1", 9, 2), ("n2", 1.1, 2)])

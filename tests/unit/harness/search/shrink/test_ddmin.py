@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.run.checks.ddmin import ddmin
+from splitbrain.harness.run.checks.history.ddmin import ddmin
 
 
 @pytest.mark.integration

@@ -14,7 +14,6 @@ from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.drivers.raft import simulated
 from splitbrain.harness.definition.plan.operations import PlannedOp
-from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.run.rerun import stored_rerun
 from splitbrain.harness.search.shrink import counterexample, real_nodes
@@ -26,6 +25,7 @@ from splitbrain.harness.store.recorder import MemoryRecorder
 from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.raft.node import Node
+from tests.support.execution import execute
 from tests.support.made_up_runs import CASES, sealed_run
 
 CONFIG = Config(time_limit_s=5.0, rate_hz=20.0, bug="stale-read")
@@ -46,7 +46,7 @@ def search(failing, tmp_path, monkeypatch, tries=3, run=execute, reruns=None):
     """Shrink with another seed for each run; return the result and the steps that were reported."""
     steps, seeds = [], itertools.count(1000)
 
-    def another(plan, run_dir, progress):
+    def another(plan, _components, run_dir, progress):
         return run(msgspec.structs.replace(plan, seed=next(seeds)), run_dir, progress)
 
     monkeypatch.setattr("splitbrain.harness.run.rerun.execute", another)
@@ -116,7 +116,7 @@ def test_the_time_after_the_last_operation_goes_before_any_fault_is_removed(fail
 def test_no_run_begins_that_would_end_after_the_budget(failing, tmp_path, monkeypatch):
     now_s = [0.0]
 
-    def slow_pass(plan, run_dir, _progress):
+    def slow_pass(plan, _components, run_dir, _progress):
         now_s[0] += 10
         return mock.Mock(
             run_dir=run_dir, results=mock.Mock(valid=True, interrupted=False, wall_seconds=10, failures=())

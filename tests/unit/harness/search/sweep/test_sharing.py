@@ -7,7 +7,7 @@ from splitbrain.harness.addons.compose.isolation import uses_the_machine
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.process import machine_load
 from splitbrain.harness.process.machine_load import Load
-from splitbrain.harness.search.subjects.base import Result, Task
+from splitbrain.harness.search.subjects.base import Result, Task, Totals
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.sweep import pool, sharing
 
@@ -49,7 +49,7 @@ class Machine:
 
     def run(self, outcome=lambda _task: {}, jobs=None, clusters=("local",) * 12):
         def work(task):
-            return Result(task.seed, **{"valid": "valid", "ops": 100} | outcome(task))
+            return Result(task.seed, **{"valid": "valid", "totals": Totals(ops=100)} | outcome(task))
 
         tasks = (
             Task(Prepared(Config(system="etcd", cluster=cluster)), seed, deadline=Deadline(100))

@@ -7,9 +7,9 @@ from splitbrain import Config
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.search.subjects import cluster
-from splitbrain.harness.search.subjects.base import Task, result_of
+from splitbrain.harness.search.subjects.base import Task, Totals, result_of
 from splitbrain.harness.search.subjects.prepare import Prepared
-from splitbrain.harness.search.sweep import time_budget
+from splitbrain.harness.search.sweep import summary, time_budget
 from splitbrain.harness.search.sweep.loop import Campaign
 from tests.support.made_up_runs import CASES, Case, sealed_run
 
@@ -18,7 +18,9 @@ PREPARED = Prepared(Config(faults=()))
 
 
 def result(seed, *checks):
-    return replace(result_of(seed, checks, "db"), ops=10, run_dir=f"store/{seed}" if checks else None)
+    return replace(
+        result_of(seed, checks, "db"), totals=Totals(ops=10), run_dir=f"store/{seed}" if checks else None
+    )
 
 
 def swept(seeds, starved, earlier=(), **options):
@@ -37,8 +39,8 @@ def test_a_new_seed_takes_the_place_of_a_starved_one():
     assert seeds == list(range(10))
     assert tally.seeds == 9
     assert tally.valid == "valid"
-    assert [run["run_dir"] for run in tally.summary().to_json()["starved_runs"]] == ["store/3"]
-    assert "seed 3 was starved, and does not count (kept in store/3)" in "\n".join(tally.summary().lines())
+    assert [run["run_dir"] for run in summary.to_json(tally)["starved_runs"]] == ["store/3"]
+    assert "seed 3 was starved, and does not count (kept in store/3)" in "\n".join(summary.lines(tally))
 
 
 def test_more_than_a_tenth_is_unknown():

@@ -20,7 +20,7 @@ from splitbrain.harness.definition.plan.swarm import swarmed
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.process.interrupts import held, interruptible, postponed
 from splitbrain.harness.search.subjects import run_task
-from splitbrain.harness.search.subjects.base import Result, Task, error_result
+from splitbrain.harness.search.subjects.base import BugDetails, Result, Task, Totals, error_result
 from splitbrain.harness.search.subjects.prepare import Prepared
 from splitbrain.harness.search.sweep import pool
 from splitbrain.harness.search.sweep import results_file as results
@@ -171,7 +171,7 @@ def test_one_seed_runs_to_a_result_and_repeats_itself():
     )
     assert first == second
     assert first.seed == 7
-    assert first.ops > 0
+    assert first.totals.ops > 0
     assert first.run_dir is None
 
 
@@ -184,13 +184,13 @@ def test_what_cannot_be_run_is_unknown_and_says_why():
 def test_results_survive_a_torn_last_line(tmp_path):
     header = Header(SMALL, 0, 10, swarm=True)
     with results.create(tmp_path, header) as file:
-        file.append(Result(0, "valid", ops=3))
+        file.append(Result(0, "valid", totals=Totals(ops=3)))
         file.append(Result(1, "invalid", signature="x"))
         path = file.path
     path.write_bytes(path.read_bytes()[:-5])
     with results.resume(path) as file:
         assert file.header == header
-        assert file.done == (Result(0, "valid", ops=3),)
+        assert file.done == (Result(0, "valid", totals=Totals(ops=3)),)
         file.append(Result(1, "invalid", signature="x"))
     with results.resume(path) as file:
         assert [r.seed for r in file.done] == [0, 1]
@@ -303,13 +303,13 @@ def test_failures_are_grouped_and_the_worst_verdict_counts():
     for seed, (valid, signature) in enumerate(
         [("valid", ""), ("unknown", "slow"), ("invalid", "lost"), ("invalid", "lost")]
     ):
-        tally.add(Result(seed, valid, signature=signature, faults=2))
+        tally.add(Result(seed, valid, signature=signature, totals=Totals(faults=2)))
     assert tally.valid == "invalid"
     assert [(g.first.signature, g.count, g.seeds) for g in tally.failures()] == [
         ("lost", 2, [2, 3]),
         ("slow", 1, [1]),
     ]
-    assert tally.faults == 8
+    assert tally.totals.faults == 8
 
 
 def test_a_sweep_without_seeds_or_that_was_interrupted_is_not_valid():
@@ -387,7 +387,7 @@ def test_a_new_bug_runs_again_behind_an_accepted_or_frequent_one():
 
     def fail(task):
         first, *others = bugs[task.seed]
-        result = Result(task.seed, "invalid", first, run_dir="stored", other_signatures=tuple(others))
+        result = Result(task.seed, "invalid", first, run_dir="stored", bug_details=BugDetails(tuple(others)))
         repeated.append(not task.knows_bugs_of(result))
         return result
 

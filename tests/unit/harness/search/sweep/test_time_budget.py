@@ -11,9 +11,9 @@ from splitbrain.harness.search.nightly import schedule
 from splitbrain.harness.search.nightly.backlog import Backlog
 from splitbrain.harness.search.nightly.findings import SuiteCampaign
 from splitbrain.harness.search.nightly.settings import Suite
-from splitbrain.harness.search.subjects.base import Task, error_result
+from splitbrain.harness.search.subjects.base import Cut, Task, Totals, error_result
 from splitbrain.harness.search.subjects.prepare import Prepared
-from splitbrain.harness.search.sweep import time_budget
+from splitbrain.harness.search.sweep import summary, time_budget
 from splitbrain.harness.search.sweep.loop import Campaign
 from splitbrain.harness.search.sweep.tally import Tally
 from splitbrain.harness.search.sweep.time_budget import TimeBudget
@@ -27,7 +27,7 @@ def task(explicit=(), **settings):
 
 
 def passed(run):
-    return replace(error_result(run, ""), valid="valid", sim_seconds=100)
+    return replace(error_result(run, ""), valid="valid", totals=Totals(sim_seconds=100))
 
 
 @pytest.fixture(autouse=True)
@@ -129,19 +129,18 @@ def test_the_first_seed_of_a_night_keeps_a_given_length(tmp_path, clock):
 @pytest.mark.parametrize("verdict", ["valid", "unknown"])
 def test_the_summary_names_every_run_that_a_deadline_has_cut(verdict):
     tally = Tally()
-    tally.add(replace(passed(task()), seed=4, valid=verdict, cut="after 12.0 of 25 s"))
-    tally.add(replace(passed(task()), basic_check="restart", cut="after 3.0 of 9 s", is_unreached=True))
-    summary = tally.summary()
-    assert "note: the budget ended seed 4 after 12.0 of 25 s" in summary.lines()
+    tally.add(replace(passed(task()), seed=4, valid=verdict, cut=Cut("after 12.0 of 25 s")))
+    tally.add(replace(passed(task()), basic_check="restart", cut=Cut("after 3.0 of 9 s", is_unreached=True)))
+    assert "note: the budget ended seed 4 after 12.0 of 25 s" in summary.lines(tally)
     assert (
         "note: the budget ended the basic check restart after 3.0 of 9 s, too early to count"
-        in summary.lines()
+        in summary.lines(tally)
     )
-    assert [run["is_counted"] for run in summary.to_json()["cut_runs"]] == [True, False]
+    assert [run["is_counted"] for run in summary.to_json(tally)["cut_runs"]] == [True, False]
 
 
 def test_an_unreached_run_counts_only_if_it_has_failed():
-    tally, unreached = Tally(), replace(error_result(task(), ""), is_unreached=True)
+    tally, unreached = Tally(), replace(error_result(task(), ""), cut=Cut("at once", is_unreached=True))
     verdicts = []
     for result in (unreached, passed(task()), replace(unreached, valid="invalid")):
         tally.add(result)
