@@ -210,10 +210,16 @@ class Outcomes:
         offers = f"{option('info')} if the operation may have taken effect"
         if is_observing(f) and _has_answer(shape):  # as `info`, it would hide what the read has found
             offers = f"{option('ok')} if the {f} was answered, {offers}"
+        others = [source.path for source in self._layout.sources("outcome") if source.path != path]
+        otherwise = ""
+        if others and not self._succeeding[path]:
+            otherwise = (
+                f'; or {field_options([f"ignore={path}"])} if only "{others[0]}" says how operations ended'
+            )
         self._questions.ask(
             f"{path}={word(cell)}",
             f"{shape} has the {path} {show(freeze(cell), 40)}, which is not a known outcome: give {offers}, "
-            f"{option('fail')} if it had none, or ok, mismatch or absent in place of fail",
+            f"{option('fail')} if it had none, or ok, mismatch or absent in place of fail{otherwise}",
         )
 
     def _by_error(self, f: str, error: str, failure: tuple[str, Any] | None, where: Shape) -> str:

@@ -517,7 +517,7 @@ class Check:
             where = "" if key is None else f"key {show(key, 40)}: "
             text = (
                 f"{where}the revisions contradict each other: {result.why}. Model {self.model.name} "
-                "ignores revisions; use --model revision-register to check them"
+                "ignores revisions; use --model revision-register if a read reports the revision of its value"
             )
             self.notes.append(Note(text, code="contradictory revisions"))
         return uses_revisions(self.model)

@@ -96,3 +96,14 @@ def test_a_false_flag_that_is_found_on_reads_is_no_success_of_a_write(cli, tmp_p
     done = cli("check", "a.csv", "--field", "found=ok", cwd=tmp_path)
     assert done.returncode == 254
     assert "outcome=ok:false=fail" in done.stderr
+
+
+def test_a_type_beside_a_status_need_not_be_an_outcome(cli, tmp_path):
+    write_rows(
+        tmp_path / "a.csv",
+        "type,op,value,start,end,status",
+        "operation,put,1,1,2,ok",
+        "operation,get,2,3,4,ok",
+    )
+    assert "--field ignore=type" in cli("check", "a.csv", cwd=tmp_path).stderr
+    assert cli("check", "a.csv", "--field", "ignore=type", cwd=tmp_path).returncode == 1
