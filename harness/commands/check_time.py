@@ -58,7 +58,7 @@ async def describe(suite: Resolved, cluster: Cluster, start_s: float) -> str:
     total_s = 0.0
     for plan in plans:
         run_s = plan.config.time_limit_s + plan.config.recovery_s
-        operation_count = len(plan.ops) + final_read_count(plan)
+        operation_count = len(plan.ops) + final_read_count(plan, resolve(plan.config))
         total_s += start_s + costs.second_s * run_s + costs.operation_s * operation_count
 
     estimate = f"the {len(plans)} basic checks would take about {total_s:.0f} s one after another"

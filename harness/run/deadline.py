@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.definition.plan.components import resolve
+from splitbrain.harness.definition.plan.components import Components
 from splitbrain.harness.run.checks.base import merged
 from splitbrain.harness.run.checks.coverage.budget import may_end_load
 from splitbrain.harness.run.checks.history.workload import check_workload
@@ -47,7 +47,7 @@ class DeadlineWatch:
         if deadline is not None:
             now_s = time.monotonic()
             total_s = deadline.seconds + OVERTIME_S
-            load_s = min(deadline.seconds, _load_share(run.plan) * total_s)
+            load_s = min(deadline.seconds, _load_share(run.plan, run.components) * total_s)
             self._load_end_s = now_s + load_s
             self._run_end_s = now_s + total_s
 
@@ -95,17 +95,17 @@ class DeadlineWatch:
         return verdict_so_far != "invalid"
 
 
-def _load_share(plan: Plan) -> float:
+def _load_share(plan: Plan, components: Components) -> float:
     """Return the load's share of the wall time. On virtual time, a final read costs as much as any operation."""
     if not (plan.config.cluster_kind.has_virtual_time and plan.ops):
         return 1.0
-    return len(plan.ops) / (len(plan.ops) + final_read_count(plan))
+    return len(plan.ops) / (len(plan.ops) + final_read_count(plan, components))
 
 
-def final_read_count(plan: Plan) -> int:
+def final_read_count(plan: Plan, components: Components) -> int:
     """Return about how many reads follow the load: those of `plan.final` once, and then again on each node."""
     rounds = 1 + len(plan.nodes)
-    has_delayed_effects = bool(settling.Settling(plan, resolve(plan.config)).time_s)
+    has_delayed_effects = bool(settling.Settling(plan, components).time_s)
     # If writes take time to become visible, the run also repeats the reads while it waits for that.
     if has_delayed_effects:
         rounds += settling.TRIALS

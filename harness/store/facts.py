@@ -287,100 +287,113 @@ class SilentNode(NamedTuple):
 
 @dataclass(slots=True)
 class RunRecord:
-    """Everything that the harness observed during a run, apart from the history.
+    """Everything that the harness observed during a run, apart from the history."""
 
-    Attributes:
-        faults: one record for each planned fault, in order of their start, then one for each triggered injection.
-        problems: a message for each thing that the harness failed to do.
-        problem_code: the code of the first of these problems (`checkers.verdict.unknown`).
-        node_errors: the commonest exceptions in the nodes' output, with their counts.
-        exits: the nodes that ended although the nemesis did not kill them.
-        skipped: the number of planned operations that had not started by the time limit.
-        performed: the operations that a generator chose during the run, in the form of planned operations.
-        is_test_driven: the user's async test made the operations.
-        ending: why the run ended early; None if it performed its whole plan.
-        deadline_ms: for `Plan.load_end_ms`, also if a weightier ending followed.
-        end_ns: the time at which the run ended.
-        violations: the invariants of the system that its nodes broke; None if invariants could not be monitored.
-        violated_ns: when the first invariant was broken.
-        stored_facts: counts and settings that the cluster reports about itself, stored in `results.json`.
-        liveness: the outcome of the liveness phase (`harness.definition.plan.liveness`); None if the run had none.
-        requests: the invocation's index, the client and the sequence number of each request to the replicated log.
-        log: the system's committed log, for `--with-log`; or a message that says why it is missing.
-        nodes: the names of the nodes.
-        leader_changes: how often another node became the leader; None if no leader was ever seen.
-        events: what the nodes did, from all sources.
-        replicas: the comparison of the nodes' data; None if the system reports no digests of its data.
-        waited_ms: how long a recording waited for the cluster, which postponed its time limit.
-        positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
-        recovery: None in the simulator, and for a run that ended early.
-        log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
-        sites: each site that a node passed, with the number of faults injected there; empty without failpoints.
-        site_faults, has_rewritten_files: see `nemesis.live.site_guide.SiteGuide`.
-        name_words: see `nemesis.live.site_names.SiteNames.words`.
-        profile: the profile of real servers.
-        follows_elections: see `Plan`.
-        clients_cpu_share: the CPU time of an adapter's clients in the load, per second; 0 if it is not known.
-        machine_load: on real time, the load average for each core at the end of the run; else 0.
-        assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
-        refusals: by the index of a completion, the error of each node that had refused its operation.
-        answered_polls_s: when each real node answered the regular poll of its status.
-        settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
-        final_index: the length of the history when the final reads began; None without them, or `marks_final_reads`.
-        lost_ns: since when the connection to some host was lost; None if none was.
-        follower_wait: 0 s unless the verdict has depended on it.
-        failed_disks: the node and the incarnation of each real process that had a disk error.
-        excuses: those that were used while the run was still going on.
-    """
+    # -- the faults
 
+    #: One record for each planned fault, in order of their start, then one for each triggered injection.
     faults: list[FaultRecord] = field(default_factory=list)
-    problems: list[str] = field(default_factory=list)
-    exits: list[NodeExit] = field(default_factory=list)
-    skipped: int = 0
-    performed: list[PlannedOp] = field(default_factory=list)
-    is_test_driven: bool = False
-    ending: Ending | None = None
-    deadline_ms: int | None = None
-    end_ns: int = 0
-    violations: Sequence[InvariantViolation] | None = None
-    violated_ns: int | None = None
-    stored_facts: dict[str, Any] = field(default_factory=dict)
-    liveness: LivenessRecord | None = None
-    requests: list[tuple[int, str, int]] = field(default_factory=list)
-    log: CommittedRequests | str = "the run was interrupted"
-    events: Sequence[NodeEvent] = ()
-    replicas: Replicas | None = None
-    nodes: tuple[str, ...] = ()
-    leader_changes: int | None = None
-    log_matches: Sequence[LogMatch] | str | None = None
-    recovery: Recovery | None = None
-    waited_ms: int = 0
+    #: See `Plan`.
+    follows_elections: bool = False
+    adapter_faults: Sequence[AdapterFault] = ()
+    #: Each site that a node passed, with the number of faults injected there; empty without failpoints.
     sites: dict[str, int] = field(default_factory=dict)
-    positions: dict[int, int] = field(default_factory=dict)
-    disk_losses: Sequence[DiskLoss] = ()
-    assumed_settle_s: float = 0.0
-    clients_cpu_share: float = 0.0
-    machine_load: float = 0.0
-    settled_index: int | None = None
+    #: See `nemesis.live.site_guide.SiteGuide`.
     site_faults: SiteFaults = field(default_factory=dict)
     has_rewritten_files: bool = False
-    profile: SystemProfile | None = None
-    log_times: dict[str, list[tuple[int, float]]] | None = None  # on real nodes; see `node_logs`
-    follows_elections: bool = False
-    problem_code: str = "harness-error"
-    node_errors: str = ""
+    #: See `nemesis.live.site_names.SiteNames.words`.
     name_words: dict[str, list[str]] = field(default_factory=dict)
-    silent_nodes: dict[str, SilentNode] = field(default_factory=dict)
+    disk_losses: Sequence[DiskLoss] = ()
+    #: The node and the incarnation of each real process that had a disk error.
+    failed_disks: Collection[tuple[str, int]] = ()
+    #: Those that were used while the run was still going on.
+    excuses: list[Grant] = field(default_factory=list)
+
+    # -- the load
+
+    #: The user's async test made the operations.
+    is_test_driven: bool = False
+    #: The number of planned operations that had not started by the time limit.
+    skipped: int = 0
+    #: The operations that a generator chose during the run, in the form of planned operations.
+    performed: list[PlannedOp] = field(default_factory=list)
+    #: On real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
+    positions: dict[int, int] = field(default_factory=dict)
+    #: By the index of a completion, the error of each node that had refused its operation.
     refusals: dict[int, dict[str, str]] = field(default_factory=dict)
+    #: How long a recording waited for the cluster, which postponed its time limit.
+    waited_ms: int = 0
+
+    # -- the nodes
+
+    nodes: tuple[str, ...] = ()
+    #: The profile of real servers.
+    profile: SystemProfile | None = None
+    #: Counts and settings that the cluster reports about itself, stored in `results.json`.
+    stored_facts: dict[str, Any] = field(default_factory=dict)
+    #: What the nodes did, from all sources.
+    events: Sequence[NodeEvent] = ()
+    #: How often another node became the leader; None if no leader was ever seen.
+    leader_changes: int | None = None
+    #: The nodes that ended although the nemesis did not kill them.
+    exits: list[NodeExit] = field(default_factory=list)
+    #: The commonest exceptions in the nodes' output, with their counts.
+    node_errors: str = ""
+    #: Panics in the nodes' output, or why it could not be searched; None if there are no patterns.
+    log_matches: Sequence[LogMatch] | str | None = None
+    #: On real nodes; see `node_logs`.
+    log_times: dict[str, list[tuple[int, float]]] | None = None
+    #: The invariants of the system that its nodes broke; None if invariants could not be monitored.
+    violations: Sequence[InvariantViolation] | None = None
+    #: When the first invariant was broken.
+    violated_ns: int | None = None
+    silent_nodes: dict[str, SilentNode] = field(default_factory=dict)
+    #: When each real node answered the regular poll of its status.
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
+    #: The invocation's index, the client and the sequence number of each request to the replicated log.
+    requests: list[tuple[int, str, int]] = field(default_factory=list)
+    #: The system's committed log, for `--with-log`; or a message that says why it is missing.
+    log: CommittedRequests | str = "the run was interrupted"
+
+    # -- the phases after the load
+
+    #: The outcome of the liveness phase (`harness.definition.plan.liveness`); None if the run had none.
+    liveness: LivenessRecord | None = None
+    #: None in the simulator, and for a run that ended early.
+    recovery: Recovery | None = None
+    #: The comparison of the nodes' data; None if the system reports no digests of its data.
+    replicas: Replicas | None = None
+    #: How long the final reads waited, if the system cannot report that delayed effects are done.
+    assumed_settle_s: float = 0.0
+    #: The length of the history when delayed effects were over; None if the run did not wait for any.
+    settled_index: int | None = None
+    #: The length of the history when the final reads began; None without them, or `marks_final_reads`.
+    final_index: int | None = None
+    #: 0 s unless the verdict has depended on it.
+    follower_wait: FollowerWait = field(default_factory=FollowerWait)
+
+    # -- the end, and what the harness could not do
+
+    end_ns: int = 0
+    #: Why the run ended early; None if it performed its whole plan.
+    ending: Ending | None = None
+    #: For `Plan.load_end_ms`, also if a weightier ending followed.
+    deadline_ms: int | None = None
+    #: A message for each thing that the harness failed to do.
+    problems: list[str] = field(default_factory=list)
+    #: The code of the first of these problems (`checkers.verdict.unknown`).
+    problem_code: str = "harness-error"
+    #: Since when the connection to some host was lost; None if none was.
+    lost_ns: int | None = None
+
+    # -- the machine
+
     #: On real time, what the nodes and our clients got of the CPUs; empty if the kernel does not say.
     cpu_samples: Sequence[CpuSample] = ()
-    lost_ns: int | None = None
-    final_index: int | None = None
-    follower_wait: FollowerWait = field(default_factory=FollowerWait)
-    adapter_faults: Sequence[AdapterFault] = ()
-    failed_disks: Collection[tuple[str, int]] = ()
-    excuses: list[Grant] = field(default_factory=list)
+    #: The CPU time of an adapter's clients in the load, per second; 0 if it is not known.
+    clients_cpu_share: float = 0.0
+    #: On real time, the load average for each core at the end of the run; else 0.
+    machine_load: float = 0.0
 
     def add_problems(self, *messages: str, code: str) -> None:
         """Record problems that keep the run from being valid."""

@@ -12,7 +12,7 @@ from splitbrain.harness.definition.config.deadline import Deadline
 from splitbrain.harness.definition.plan import draw
 from splitbrain.harness.report import page, summary
 from splitbrain.harness.run.checks import judge
-from splitbrain.harness.run.checks.coverage import budget, effect
+from splitbrain.harness.run.checks.coverage import budget, effect, obstacles
 from splitbrain.harness.run.checks.history import linearizable, stopped, workload
 from splitbrain.harness.run.checks.nodes import logs
 from splitbrain.harness.run.checks.progress import disruptions, liveness, stalls, stats
@@ -117,6 +117,12 @@ def test_a_mistake_in_counting_makes_a_pass_unknown(module, verdicts_of_pass, mo
     run = sealed_run(CASES["pass"], tmp_path)
     assert verdicts(run) == verdicts_of_pass | {"figures": "unknown"}
     assert read_results(run.run_dir).code == "checker-error"
+
+
+@pytest.mark.parametrize(("case", "verdict"), [("pass", "unknown"), ("logs", "invalid")])
+def test_a_run_whose_gaps_cannot_be_explained_is_still_stored(case, verdict, monkeypatch, tmp_path):
+    monkeypatch.setattr(obstacles, "explain", mistake)
+    assert read_results(sealed_run(CASES[case], tmp_path).run_dir).verdict == verdict
 
 
 def test_a_failure_that_cannot_be_located_is_still_stored(monkeypatch, tmp_path):
