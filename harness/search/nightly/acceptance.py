@@ -41,7 +41,7 @@ from splitbrain.harness.run.checks.signature import Signature
 from splitbrain.harness.search.nightly.findings import Finding
 from splitbrain.harness.search.nightly.settings import Settings
 from splitbrain.harness.search.reproduce.corpus import Saved
-from splitbrain.harness.search.subjects.base import Result
+from splitbrain.harness.search.subjects.base import BugDetails, Result
 from splitbrain.harness.store.circumstance import Circumstance, evident_difference, only_role
 
 
@@ -125,7 +125,9 @@ class Acceptance:
         timing = tuple(circumstances & {Circumstance.NO_FAULT, Circumstance.AFTER_FAULT})
         for signature in losses_behind(bug.signature):
             # Ask as if the run had shown the loss itself.
-            loss = replace(bug, signature=signature, other_signatures=(), circumstances={signature: timing})
+            loss = replace(
+                bug, signature=signature, bug_details=BugDetails(circumstances={signature: timing})
+            )
             if entry := self.entry_for(loss):
                 return entry
         return None

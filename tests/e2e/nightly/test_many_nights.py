@@ -700,7 +700,7 @@ def with_liveness(project, code, runs):
     def run_with_check(task):
         is_hit = len(project.tasks) + 1 in runs
         project.other_checks = [Check("liveness", "unknown", ("a stall",), code=code)] if is_hit else []
-        return replace(run(task), answered=1)
+        return replace(run(task), totals=Totals(faults=1, answered=1))
 
     project._run = run_with_check
 

@@ -103,7 +103,7 @@ def without_clients(folder, **config):
     asked = Config(nodes=2, faults=(), time_limit_s=0.001, bug="vote-not-persisted", **config)
     plan = msgspec.structs.replace(plans.draw(asked, 1), ops=(), final=())
     found = run_task(Task(Prepared(plan.config), plan.seed, keep=False, plan=plan))
-    assert (found.valid, found.ops) == ("invalid", 0)
+    assert (found.valid, found.totals.ops) == ("invalid", 0)
     failure = corpus.FailureRecord(
         suite="registers", signature=found.signature, since="2026-01-02", found_by="0.1"
     )
@@ -128,7 +128,7 @@ def test_only_the_check_that_failed_makes_a_failure_fixed():
 
     def is_fixed(name, answers=1, **other):
         result = result_of(1, [Check(*one) for one in (good | other).items()], "raft")
-        return trials.is_clean(msgspec.structs.replace(result, answered=answers), name)
+        return trials.is_clean(msgspec.structs.replace(result, totals=Totals(answered=answers)), name)
 
     assert is_fixed("linearizable")
     assert not is_fixed("linearizable", answers=0)
@@ -361,7 +361,7 @@ def test_a_fault_that_never_did_anything_is_told_whatever_else_went_well():
 def test_runs_without_a_verdict_are_an_error_beside_failures():
     campaign = SuiteCampaign(Suite("a", 1.0, Config(faults=())))
     campaign.add(Result(1, "invalid", "wrong", totals=Totals(ops=9)))
-    campaign.add(Result(2, "unknown", "slow", ("the check took too long",), ops=9))
+    campaign.add(Result(2, "unknown", "slow", ("the check took too long",), totals=Totals(ops=9)))
     root = ET.fromstring(reports.junit(Night(1, "2026-01-01T00:00:00+00:00", [campaign], ended=True)))
     assert "the check took too long" in root.find(".//error").text
     assert (root.get("errors"), list(root.iter("skipped"))) == ("1", [])

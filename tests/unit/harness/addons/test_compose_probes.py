@@ -1,6 +1,7 @@
-"""A container's network rules end before its kill, so a probe that overlaps the kill must not refute a fault."""
+"""A container's network rules end with its kill, so a probe that overlaps the kill must not refute a fault."""
 
 import asyncio
+import contextlib
 from unittest import mock
 
 import pytest
@@ -26,6 +27,7 @@ def cluster(monkeypatch, tmp_path):
         mock.Mock(config=mock.Mock(compose_files=())), mock.Mock(), tmp_path, mock.Mock()
     )
     made.network, made._deployed = mock.AsyncMock(), mock.Mock()
+    made.network.leaving = lambda _node: contextlib.nullcontext()
     return made
 
 

@@ -166,8 +166,12 @@ def test_deletes_that_all_fail_are_a_gap_and_only_faults_excuse_them(error: str,
     config = Config(system="etcd", cluster="local", workload_options=BOTH)
     ops = [Op(0, 0, 0, "info", "write", error="timeout"), Op(1, 1, 1, "info", "delete", error=error)]
     assert ("delete" in excused_operations(ops, config)) == is_excused
+    history = []
+    for op in (*ops, Op(2, 2, 2, "ok", "scan", value={})):
+        history.append(Op(len(history), len(history), op.process, "invoke", op.f, "k"))
+        history.append(Op(len(history), len(history), op.process, op.type, op.f, "k", op.value, op.error))
     record = RunRecord(nodes=("n1",), profile=profile_of(config))
-    untested = counted_figures([*ops, Op(2, 2, 2, "ok", "scan")], config, record)[Untested].subjects()
+    untested = counted_figures(history, config, record)[Untested].subjects()
     assert obstacles.DELETES in untested
     assert obstacles.SCANS not in untested
 
