@@ -102,6 +102,7 @@ def validate(config: Config) -> Config:
 
 def require_runnable(config: Config) -> None:
     """Raise `ConfigError` for a value with which no run can be planned or stored."""
+    kind = config.cluster_kind  # rejects an unknown one, with the same message as elsewhere
     for row, value in _values_to_check(config):
         if row.is_path and any(map(_has_overlong_name, as_tuple(value))):
             message = (
@@ -117,7 +118,7 @@ def require_runnable(config: Config) -> None:
             "pass_env takes only names of variables, such as DB_PASSWORD; set their values in your shell"
         )
         raise ConfigError(message, setting="pass_env")
-    if config.image is not None and "image" in config.cluster_kind.settings:
+    if config.image is not None and "image" in kind.settings:
         _require_image_name(config.image)
 
 

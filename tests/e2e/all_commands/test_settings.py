@@ -229,7 +229,7 @@ def test_a_seed_of_a_sweep_stops_at_a_violation_as_its_stored_run_does():
     results = (subject_of(config).run(Task(Prepared(config), seed)) for seed in range(1, 30))
     failure = next(result for result in results if result.valid == "invalid")
     stored = splitbrain.read_run(failure.run_dir)
-    assert (failure.ops, failure.signature) == (stored.ops, stored.signature)
+    assert (failure.totals.ops, failure.signature) == (stored.ops, stored.signature)
 
 
 def test_a_sweep_draws_enough_nodes_for_those_to_be_damaged():

@@ -122,12 +122,10 @@ def test_a_restart_counts_only_if_the_node_comes_back(campaign, name):
 
 
 def test_faults_go_on_without_elections_and_count_no_change_of_leader(campaign):
-    figures = run_seed(campaign("FirstLeads", faults=("succession",), time_limit_s=9.0)).figures[Failovers]
-    assert (figures.leader_changes, figures.fired != figures.unaimed, bool(figures.unaimed)) == (
-        0,
-        True,
-        True,
-    )
+    figures = run_seed(campaign("FirstLeads", faults=("succession",), time_limit_s=9.0)).figures
+    assert figures[Failovers].leader_changes == 0
+    assert figures[ArmedFaults].unaimed
+    assert figures[ArmedFaults].fired != figures[ArmedFaults].unaimed
 
 
 @pytest.mark.parametrize("fault", ["kill-in-snapshot", "snapshot-interrupted"])
@@ -150,7 +148,7 @@ def test_only_a_plan_with_deadlines_injects_unaimed_faults_and_its_replay_has_th
     replay = performed(plan, run_dir)
     assert (replay.has_deadlines, any(event.when is None for event in replay.faults)) == (False, True)
     assert run_seed(prepared, plan=replay).figures[Exits].restarts > 0
-    assert run_seed(prepared, plan=replace(plan, has_deadlines=False)).faults == 0
+    assert run_seed(prepared, plan=replace(plan, has_deadlines=False)).totals.faults == 0
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,8 @@ def test_a_failure_before_the_deadline_is_stored_and_replays_exactly(sweep_of, k
 
 def test_a_deadline_that_does_not_come_changes_nothing(sweep_of):
     task = Task(sweep_of(system_options={"forgets": True}).for_basic_check("restart", 0), 0, keep=False)
-    assert run_task(replace(task, deadline=Deadline(1e6))).events_sha256 == run_task(task).events_sha256 != ""
+    digest = run_task(task).provenance.events_sha256
+    assert run_task(replace(task, deadline=Deadline(1e6))).provenance.events_sha256 == digest != ""
 
 
 def test_a_check_that_ends_before_its_situation_is_not_reached(sweep_of):
