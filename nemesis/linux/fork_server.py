@@ -33,7 +33,8 @@ SILENCE_S = 30.0
 EXIT_S_MAX = 10.0  # how long the helpers may take to clean up at the end
 ERROR_BYTES_MAX = 500
 NICENESS = -15
-CLONE_NEWNET = 0x40000000
+CLONE_NEWNET, MFD_CLOEXEC = 0x40000000, 1
+_LIBC = ctypes.CDLL(None, use_errno=True)  # some builds of Python lack `os.setns` and `os.memfd_create`
 _STDIN, _STDOUT, _STDERR = range(3)
 
 
@@ -108,7 +109,7 @@ class _Server:
 
     def _start(self, number: bytes, program: str, node: str, namespace: str = "") -> None:
         ours, theirs = socket.socketpair()
-        errors = os.memfd_create("errors")
+        errors = _checked(_LIBC.memfd_create(b"errors", MFD_CLOEXEC), "memfd_create")
         with theirs:
             pid = os.fork()
             if pid == 0:
@@ -175,8 +176,13 @@ def _run_child(program: str, node: str, namespace: str, channel: int, errors: in
 
 def _enter(namespace: str) -> None:
     with open(namespace, "rb") as file:  # noqa: PTH123
-        if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), namespace)
+        _checked(_LIBC.setns(file.fileno(), CLONE_NEWNET), namespace)
+
+
+def _checked(result: int, subject: str) -> int:
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), subject)
+    return result
 
 
 def main() -> None:
