@@ -169,6 +169,7 @@ KINDS = {
     "declarations": CheckKind(
         title="Declared design",
         rule="A healthy cluster must have one leader, unless the adapter declares shards.",
+        is_about_leader=True,
         shows_no_bug=True,
     ),
     "members": CheckKind(

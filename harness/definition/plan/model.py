@@ -261,7 +261,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         has_gradual_disk_errors=has_real_servers,
         has_deadlines=has_real_servers and waits_for_event,
         follows_acknowledgements=_follows_acknowledgements(config),
-        rereads_keys=has_real_servers and config.workload in workloads.REREADABLE,
+        rereads_keys=has_real_servers and _can_reread(config),
         probes_nodes=has_real_servers,
         hides_kernel=has_real_servers,
         waits_for_late_majorities=has_real_servers,
@@ -628,3 +628,8 @@ def _check_times(plan: Plan, where: str) -> None:
             f"{where}: an operation is planned at {_seconds(at_us, 10**6)} s, but the time limit is "
             f"{limit_s:g} s; fix the operation, or raise the time limit"
         )
+
+
+def _can_reread(config: Config) -> bool:
+    """A test of leases must keep its keys: a deposed leader has cached those, and none of their stand-ins."""
+    return config.workload in workloads.REREADABLE and "succession-lease" not in config.faults

@@ -12,12 +12,13 @@ from splitbrain.harness.definition.config.situations import Situation
 from splitbrain.harness.definition.plan.model import draw
 from splitbrain.harness.run.checks.coverage import reach
 from splitbrain.harness.run.checks.coverage.failover import Failovers
-from splitbrain.harness.run.checks.coverage.gaps import Coverage, Variety
+from splitbrain.harness.run.checks.coverage.gaps import Variety
 from splitbrain.harness.run.checks.coverage.targets import ArmedFaults
 from splitbrain.harness.run.checks.progress.request_counts import Requests
 from splitbrain.harness.search.subjects import run_task
 from splitbrain.harness.search.subjects.base import Task
 from splitbrain.harness.search.subjects.prepare import prepare
+from splitbrain.harness.search.sweep import left_out
 from splitbrain.harness.store import files, member_requests, node_events
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
@@ -148,9 +149,11 @@ def verdicts(sweep, name):
     ],
 )
 def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line):
-    result = replace_node(sweep_of(adapters, name))
+    sweep = sweep_of(adapters, name)
+    result = replace_node(sweep)
     assert result.valid == "valid", result.evidence
-    assert line in "\n".join(reach.lines(Coverage(result.figures)))
+    coverage = left_out.explain(result.figures, sweep, has_seeds=False, has_checks=True)
+    assert line in "\n".join(reach.lines(coverage))
     (tested,) = reach.tested_lines(result.figures + result.figures)
     assert ("2 added members" in tested.text) == (name == "Good")
     assert f"write {2 * result.figures[Requests].successes['write']}" in tested.text

@@ -37,7 +37,7 @@ def test_a_long_partition_finds_a_split_brain_and_names_no_leader(sweep_of):
     result = check(sweep, "long-partition", keep=True)
     assert (result.broken, result.figures[Remarks].hints) == (("linearizable",), (EVENTUAL_HINT,))
     report = Path(result.run_dir, "report.txt").read_text().partition("to replay")[0]
-    assert "leader" not in report
+    assert "leader" not in report.replace("leaderless", "")
     assert EVENTUAL_HINT in report
 
 
