@@ -126,29 +126,23 @@ def main(args: argparse.Namespace) -> int:
 
     saved = _saved_failure(args.run_dir) if is_saved_failure else None
     signature = saved.failure.signature if saved else ""
-    source_dir, quicker_way = run_dir, ""
     forms = _forms_of(saved, display) if saved else [Form(FormName.BEST, FormState.UNSHRUNK, plan)]
+    exact_dir, quicker_way = run_dir, ""
     if args.real_time:
         forms = [form for form in forms if form.name is not FormName.EXACT]
         quicker_way = "it is quicker without --real-time"
     elif failure := _real_failure(plan, run_dir, saved):
-        with display.showing("trying the failure on virtual time"):
-            left_s = budget.search_left_s() or math.inf
-            moved = shrink_move.to_virtual_time(
-                failure, directory, left_s, args.jobs, display.update, display.announce
-            )
+        moved = _move(failure, directory, budget, args.jobs, display)
         saved = saved and _with_move(saved, moved)
-        if moved.plan is None or moved.run_dir is None:
-            display.announce(f"{moved.move.description}; shrinking it on {plan.config.cluster}")
+        if moved.run_dir is None:
             quicker_way = _search_on_virtual_time(plan)
         else:
-            display.announce(f"it also fails on {moved.plan.config.cluster}, and is shrunk there")
             forms.insert(0, Form(FormName.EXACT, FormState.UNSHRUNK, moved.plan))
-            source_dir = moved.run_dir
+            exact_dir = moved.run_dir
     sharing = Sharing(args.jobs, display.announce)
     for start in forms:
         plan = start.plan or plan
-        start_dir = source_dir if start.name is FormName.EXACT else run_dir
+        start_dir = exact_dir if start.name is FormName.EXACT else run_dir
         stored = StoredRun(start_dir, directory, args.tries, display.step, sharing.reruns(plan.config))
         with display.showing(f"running the original: {_run_of(plan)}"):
             reduction = subject_of(plan.config).shrink(plan, budget.search_left_s(), stored, signature)
@@ -174,10 +168,7 @@ def main(args: argparse.Namespace) -> int:
 
     with _stored(reduction, directory) as execution:
         present_shrunk(execution, reduction.story)
-        if args.verbose:
-            console.print_plain("", reduction.story)
-        else:
-            print_evidence(summary.evidence(execution, is_verbose=False, signature=signature), console)
+        _print_timeline(reduction, execution, signature, console, is_verbose=args.verbose)
         rows: list[Line] = [Row("shrunk", _search_in_words(plan, reduction, execution, args.tries))]
         rows += [*other_failures, *hints]
         is_saved = False
@@ -193,6 +184,31 @@ def main(args: argparse.Namespace) -> int:
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution) | {"saved": is_saved}) + "\n")
         return EXIT_CODES[execution.results.verdict]
+
+
+def _move(
+    failure: shrink_move.RealFailure, directory: Path, budget: _Budget, jobs: int | None, display: _Display
+) -> shrink_move.Moved:
+    """Try a failure on virtual time, and say where it will be shrunk."""
+    with display.showing("trying the failure on virtual time"):
+        left_s = budget.search_left_s() or math.inf
+        moved = shrink_move.to_virtual_time(
+            failure, directory, left_s, jobs, display.update, display.announce
+        )
+    if moved.plan is None:
+        display.announce(f"{moved.move.description}; shrinking it on {failure.best.config.cluster}")
+    else:
+        display.announce(f"it also fails on {moved.plan.config.cluster}, and is shrunk there")
+    return moved
+
+
+def _print_timeline(
+    reduction: Reduction, execution: Execution, signature: str, console: Console, *, is_verbose: bool
+) -> None:
+    if is_verbose:
+        console.print_plain("", reduction.story)
+    else:
+        print_evidence(summary.evidence(execution, is_verbose=False, signature=signature), console)
 
 
 def _validate(args: argparse.Namespace) -> None:

@@ -16,11 +16,9 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.run.checks.signature import Signature
 from splitbrain.harness.search.reproduce import exact_form, trials
-from splitbrain.harness.search.reproduce.forms import FormState, Move
-from splitbrain.harness.search.subjects import subject_of
+from splitbrain.harness.search.reproduce.forms import Move
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.search.sweep import pool
 from splitbrain.harness.search.sweep.loop import run_tasks, unique_label
@@ -62,13 +60,10 @@ def to_virtual_time(
     announce: Callable[[str], None],
 ) -> Moved:
     """Try the failure on virtual time. The store `directory` keeps the first run with each failure."""
-    try:
-        config = exact_form.config_of(failure.best.config)
-        rng = Streams(failure.recorded.seed).stream("exact")
-        tries = exact_form.tries(failure.best, failure.recorded, config, failure.key, rng)
-        subject_of(config).validate((first := next(tries)).draw())
-    except SplitbrainError as error:
-        return Moved(Move(FormState.UNTRIED, f"not tried on virtual time: {error}"))
+    rng = Streams(failure.recorded.seed).stream("exact")
+    tries = exact_form.tries(failure.best, failure.recorded, failure.key, rng)
+    if isinstance(tries, Move):
+        return Moved(tries)
     until_s = time.monotonic() + min(SHARE * left_s, SECONDS_MAX)
     started: dict[str, Task] = {}
     misses: list[Result] = []
@@ -79,20 +74,20 @@ def to_virtual_time(
         return started[label]
 
     def idle() -> None:
-        show(f"trying the failure on {config.cluster}: try {len(started)}")
+        show(f"trying the failure on {tries.cluster}: try {len(started)}")
         if time.monotonic() > until_s:
             raise TimeoutError
 
     tasks = itertools.takewhile(
         lambda _task: time.monotonic() < until_s,
-        itertools.starmap(start, enumerate(itertools.chain([first], tries))),
+        itertools.starmap(start, enumerate(tries.tasks)),
     )
     results = run_tasks(tasks, pool.local_workers(pool.job_count(jobs), queued=0), idle=idle)
     with contextlib.suppress(TimeoutError), contextlib.closing(results):
         for result in results:
             if failure.is_shown_by(result) and result.run_dir is not None:
                 plan = trials.plan_to_save(started[result.suite], result)
-                return Moved(exact_form.success(config.cluster), plan, Path(result.run_dir))
+                return Moved(exact_form.success(tries.cluster), plan, Path(result.run_dir))
             is_new_failure = result.is_failure and all(miss.signature != result.signature for miss in misses)
             misses.append(result)
             if result.run_dir is not None and is_new_failure:
@@ -100,7 +95,7 @@ def to_virtual_time(
             elif result.run_dir is not None:
                 store.discard(Path(result.run_dir))
             idle()
-    return Moved(exact_form.conclusion(failure.signature.check, config.cluster, misses))
+    return Moved(exact_form.conclusion(failure.signature.check, tries.cluster, misses))
 
 
 def _stored_in(directory: Path, task: Task) -> Task:

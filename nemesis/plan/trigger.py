@@ -83,7 +83,11 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise FaultError(f"trigger: linger_ms is {self.linger_ms:g}, but until_next is not set; set it")
         if self.rate_hz:
             require_above_zero("trigger", "rate_hz", self.rate_hz)
+        self._validate_site_fields()
+        self._validate_request_fields()
+        self._validate_counts()
 
+    def _validate_site_fields(self) -> None:
         is_at_site = self.on == "site"
         selects_visits = self.site != "*" or self.effects or self.recovering is not None or self.rate_hz
         if selects_visits and not is_at_site:
@@ -99,6 +103,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.new_sites and not is_guided_at_site:
             raise FaultError(f"trigger: new_sites is {self.new_sites!r}, which needs on = 'site' and guided")
 
+    def _validate_request_fields(self) -> None:
         if self.request != "*" and self.on != "request":
             raise FaultError(f"trigger: on is {self.on!r}, but request needs on = 'request'")
         if self.on == "request" and (self.delay_ms or self.until_next or self.turn):
@@ -106,9 +111,10 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
                 "trigger: on is 'request', which takes no delay_ms, until_next or turn; remove it"
             )
 
+    def _validate_counts(self) -> None:
         if self.times < 1:
             raise FaultError(f"trigger: times is {self.times}; it must be 1 or more")
-        can_take_turn = self.times == 1 and not is_at_site
+        can_take_turn = self.times == 1 and self.on != "site"
         if self.turn < 0 or (self.turn > 0 and not can_take_turn):
             raise FaultError(f"trigger: turn is {self.turn}; give 1 or more, without times or on = 'site'")
         if self.skip < 0:

@@ -196,18 +196,7 @@ def select(
     context = list(_ranked(failure, scope, faults, history, proof_ns, leaderships))
     if len({event.node for event in of_nodes if event.event == "started"}) != 1:  # a lone node has no rival
         context += _leaders(failure, scope, leaderships)
-    # A suspect's node is inferred from the times of packets, so it counts only if the history does not contradict it.
-    answering = {start.index: end.node for start, end in paired(history) if end is not None and end.node}
-    suspects_in_proof = [
-        suspect
-        for suspect in suspects
-        if suspect.index in failure.operations and answering.get(suspect.index, suspect.node) == suspect.node
-    ]
-    if suspects_in_proof:
-        suspect = suspects_in_proof[-1]
-        context.append(
-            _Ranked(_RANK_CRASH, Event(1000 * suspect.completed_us, suspect.node, suspect.describe()))
-        )
+    context += _suspect_in_proof(failure, suspects, history)
     context += _member_requests(failure, of_nodes, context)
 
     if failure.nodes:  # the check blames a node, so the proof begins with what happened to it
@@ -223,21 +212,10 @@ def select(
         rows_max = max(rows_max, min(len(proof), OPERATIONS_MAX) + SHRUNK_CONTEXT_ROWS + 1)
 
     total = len(proof) + len(context)
-    if total <= rows_max:
-        event_rows = total
-    else:
-        event_rows = rows_max - 1  # one row is needed to count the omitted events
+    event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
     reserved_for_context = min(len(context), CONTEXT_ROWS_MIN)
     proof = _shortened(proof, max(2, event_rows - reserved_for_context))
-
-    # Fill the other rows with context: by rank, then nearest to an operation of the proof, or to the symptom.
-    def priority(ranked: _Ranked) -> tuple[int, int]:
-        distance_ns = min(abs(ranked.event.time_ns - at_ns) for at_ns in proof_ns)
-        return ranked.rank, distance_ns
-
-    context.sort(key=priority)
-    shown_context = [ranked.event for ranked in context[: event_rows - len(proof)]]
-    shown = [*shown_context, *proof]
+    shown = [*_most_relevant(context, proof_ns, event_rows - len(proof)), *proof]
 
     # A fault whose heal has no row would seem to last until the symptom. So its own row says when it ended.
     without_heal = {fault.injection: fault for fault in faults if fault.heals and fault.heals[0] not in shown}
@@ -247,6 +225,28 @@ def select(
     ]
     excerpt = Excerpt(events, total - len(events) + scope.omitted, scope, by_moment=by_moment)
     return _with_messages(excerpt, stored, way).plus(others)
+
+
+def _suspect_in_proof(failure: Failure, suspects: Sequence[Suspect], history: Sequence[Op]) -> list[_Ranked]:
+    """Return a row for the last suspect among the failure's operations, if there is one."""
+    # A suspect's node is inferred from the times of packets, so it counts only if the history does not contradict it.
+    answering = {start.index: end.node for start, end in paired(history) if end is not None and end.node}
+    for suspect in reversed(suspects):
+        if suspect.index in failure.operations and answering.get(suspect.index, suspect.node) == suspect.node:
+            return [
+                _Ranked(_RANK_CRASH, Event(1000 * suspect.completed_us, suspect.node, suspect.describe()))
+            ]
+    return []
+
+
+def _most_relevant(context: Sequence[_Ranked], proof_ns: Sequence[int], count: int) -> list[Event]:
+    """Choose context by rank, then by its distance from an operation of the proof, or from the symptom."""
+
+    def priority(ranked: _Ranked) -> tuple[int, int]:
+        distance_ns = min(abs(ranked.event.time_ns - at_ns) for at_ns in proof_ns)
+        return ranked.rank, distance_ns
+
+    return [ranked.event for ranked in sorted(context, key=priority)[:count]]
 
 
 def _shortened(proof: list[Event], rows_max: int) -> list[Event]:

@@ -14,7 +14,7 @@ from splitbrain.checkers.verdict.text import printable
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.plan import Plan
-from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.report.artifacts import present_shrunk
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.run.checks.signature import Signature
@@ -133,20 +133,15 @@ class Examiner:
         """Try a real cluster's failure on virtual time. Without a conclusion, the next nightly run tries again."""
         saved, finding = recheck.saved, recheck.finding
         failure = _stored_failure(finding.run_dir, finding.signature)
-        try:
-            config = exact_form.config_of(saved.plan.config)
-            rng = Streams(self._context.night.seed).stream(f"exact/{saved.name}")
-            tasks = exact_form.tries(saved.plan, saved.first_plan, config, failure and failure.key, rng)
-            subject_of(config).validate((first := next(tasks)).draw())
-        except SplitbrainError as error:
-            recheck.record_move(
-                FormName.EXACT, Move(FormState.UNTRIED, f"not tried on virtual time: {error}")
-            )
+        rng = Streams(self._context.night.seed).stream(f"exact/{saved.name}")
+        tries = exact_form.tries(saved.plan, saved.first_plan, failure and failure.key, rng)
+        if isinstance(tries, Move):
+            recheck.record_move(FormName.EXACT, tries)
             return
         until_s, misses, is_found = time.monotonic() + seconds, [], False
         jobs = itertools.takewhile(
             lambda job: not is_found and time.monotonic() < until_s and self._context.budget.fits(job[1]),
-            ((recheck, task) for task in itertools.chain([first], tasks)),
+            ((recheck, task) for task in tries.tasks),
         )
         for _, task, result in self._run_jobs(jobs, is_parallel=True, is_optional=True):
             if self._context.triage.signature_in(result, recheck) != result.signature:
@@ -157,14 +152,14 @@ class Examiner:
                     recheck, FormName.EXACT, trials.plan_to_save(task, result), "", FormState.UNSHRUNK
                 )
                 if recheck.saved.plan_of(FormName.EXACT):  # it could be written
-                    recheck.record_move(FormName.EXACT, exact_form.success(config.cluster))
+                    recheck.record_move(FormName.EXACT, exact_form.success(tries.cluster))
                     self._context.triage.list_signatures(recheck, result)
                     recheck.record_original(result)
             if result.run_dir is not None:
                 store.discard(Path(result.run_dir))
         if not is_found:
             recheck.record_move(
-                FormName.EXACT, exact_form.conclusion(saved.failure.check, config.cluster, misses)
+                FormName.EXACT, exact_form.conclusion(saved.failure.check, tries.cluster, misses)
             )
 
     def _shrink(self, recheck: Recheck, step: Step, seconds: float) -> None:

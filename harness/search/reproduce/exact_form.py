@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,10 +18,11 @@ from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import Config, availability
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.components import resolve
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.search.reproduce import trials
 from splitbrain.harness.search.reproduce.forms import FormState, Move
 from splitbrain.harness.search.shrink import edits
+from splitbrain.harness.search.subjects import subject_of
 from splitbrain.harness.search.subjects.base import Result, Task
 from splitbrain.harness.seeds import below
 
@@ -66,11 +67,29 @@ def requested_config_of(config: Config) -> Config:
     return replace(virtual, image=image_of(system.service))
 
 
-def tries(best: Plan, recorded: Plan, config: Config, key: Any, rng: Random) -> Iterator[Task]:
-    """Yield runs on the cluster of `config` (from `config_of`) that may show a real failure on this key.
+class Tries(NamedTuple):
+    """Runs that may show a real failure, and their cluster."""
+
+    cluster: str
+    tasks: Iterator[Task]
+
+
+def tries(best: Plan, recorded: Plan, key: Any, rng: Random) -> Tries | Move:
+    """Return the tries for a real failure on this key, or the result that says why there are none.
 
     `recorded` is the plan with which it was found, and `best` the smallest that is known to fail.
     """
+    try:
+        config = config_of(best.config)
+        tasks = _tasks(best, recorded, config, key, rng)
+        first = next(tasks)
+        subject_of(config).validate(first.draw())
+    except SplitbrainError as error:
+        return Move(FormState.UNTRIED, f"not tried on virtual time: {error}")
+    return Tries(config.cluster, itertools.chain([first], tasks))
+
+
+def _tasks(best: Plan, recorded: Plan, config: Config, key: Any, rng: Random) -> Iterator[Task]:
     plans = [recorded] if len(recorded.ops) <= OPERATIONS_MAX else []
     if best != recorded:
         plans.insert(0, best)
