@@ -2,7 +2,7 @@
 
 After `run --config db.toml`:
 
-    next     try other fault mixes: splitbrain sweep --config db.toml --budget 5m
+    next     try other kinds of run: splitbrain sweep --config db.toml --budget 5m
 
 A step promises only what the planner would do with the words of that command.
 """
@@ -104,7 +104,7 @@ def first_sweep(origin: Origin) -> list[Row]:
     sweep = origin.planned_sweep()
     if sweep is None:
         return []
-    action = "try other fault mixes" if sweep.has_several_kinds() else "try more seeds"
+    action = "try other kinds of run" if sweep.has_several_kinds() else "try more seeds"
     return [step(action, origin.sweep_command())]
 
 

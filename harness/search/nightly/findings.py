@@ -410,7 +410,7 @@ class SuiteCampaign:
             if names := [check.name for check in checks if check.status == status]:
                 yield f"{len(names)} of {len(checks)} basic checks {outcome} ({', '.join(names)})"
         if kinds := sum(why.cause is Cause.SEEDS for why in self.tally.coverage().skipped.values()):
-            yield f"{counted(kinds, 'fault mix', 'fault mixes')} got no seed"
+            yield f"{counted(kinds, 'kind of run', 'kinds of run')} got no seed"
         yield from map(str, self.tally.cut_runs)
         if starved := self.tally.starved.runs:
             yield f"{counted(len(starved), 'starved run')} ({', '.join(run.name for run in starved[:RUNS_NAMED])})"

@@ -88,9 +88,7 @@ def _suite(campaign: SuiteCampaign, *, is_verbose: bool) -> Section:
             f"no verdict in {counted(group.count, 'run')}: {truncate(group.first.reason, LINE_CHARS)}"
         )
         rows += [f"  {truncate(line, LINE_CHARS)}" for line in group.first.further_reasons]
-    return Section(
-        [
-            f"suite {campaign.suite.name}: {campaign.tally.valid} in {counted(campaign.tally.seeds, 'new seed')}"
-        ],
-        rows,
-    )
+    runs = counted(campaign.tally.seeds, "new seed")
+    if checks := len(campaign.tally.checklist.results):
+        runs += f" and {counted(checks, 'basic check')}"
+    return Section([f"suite {campaign.suite.name}: {campaign.tally.valid} in {runs}"], rows)

@@ -389,9 +389,9 @@ def _measure(
     def measure() -> Measurement:
         measuring = f"measuring how long {system.name} takes to"
         if config.failover_s is None:
-            log(f"{measuring} fail over and to restart; --failover and --restart skip this")
+            log(f"{measuring} fail over and to restart; --failover TIME and --restart TIME skip this")
         elif config.restart_s is None and scope.restarted:
-            log(f"{measuring} restart; --restart skips this")
+            log(f"{measuring} restart; --restart TIME skips this")
         return calibration.measure(
             plan, resolve(plan.config), adapter, log, present, rate_hz, scope=scope, is_optional=is_optional
         )

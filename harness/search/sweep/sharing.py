@@ -238,8 +238,9 @@ class Sharing:
         width = max(1, min(WIDTH_MAX, int(fitting)))
         if width != self._widths.get(_system(config)):
             self._say(
-                f"{short(config.system)} on {config.cluster}: {counted(width, 'run')} at a time, since one used "
-                f"{cores:.2f} of {machine_load.cores():g} cores and {used_bytes / 1e6:.0f} MB; --jobs sets the number"
+                f"{short(config.system)} on {config.cluster}: {counted(width, 'run')} at a time, since during one "
+                f"the machine used {cores:.2f} of {machine_load.cores():g} cores and {used_bytes / 1e6:.0f} MB more; "
+                "--jobs sets the number"
             )
         return width
 

@@ -180,10 +180,10 @@ def _of_skipped_kinds(coverage: Coverage, untested: Sequence[str]) -> Iterator[G
             kinds_by_obstacle.setdefault(obstacle, []).append(label_of(kind))
     for obstacle, kinds in kinds_by_obstacle.items():
         if len(kinds) == 1:
-            title = f"the fault mix {kinds[0]}"
+            title = f"the kind of run {kinds[0]}"
         else:
-            title = f"{len(kinds)} fault mixes such as {kinds[0]}"
-        yield Gap(title, f"no seed had these fault mixes: {', '.join(kinds)}", obstacle)
+            title = f"{len(kinds)} kinds of run such as {kinds[0]}"
+        yield Gap(title, f"no seed had these kinds of run: {', '.join(kinds)}", obstacle)
 
 
 def _of_missed_faults(coverage: Coverage) -> Iterator[Gap]:

@@ -77,7 +77,7 @@ def _reached(figures: AllFigures) -> Iterator[str]:
     variety = figures[Variety]
     yield f"profile: {variety.profile}"
     if by_label := {label_of(name): count for name, count in variety.kinds.items()}:
-        yield f"seeds by fault mix: {_with_counts(by_label)}"
+        yield f"seeds by kind of run: {_with_counts(by_label)}"
     if variety.backgrounds:
         yield f"runs by background fault: {_with_counts(variety.backgrounds)}"
     crashed, seen = figures[Sites].crashed()

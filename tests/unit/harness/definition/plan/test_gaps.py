@@ -176,7 +176,7 @@ def test_a_gap_has_the_cause_that_the_sweep_gives_it(prepared, words, key, cause
 
 @pytest.mark.parametrize(
     ("words", "action"),
-    [("", "try other fault mixes"), ("--fault pause --no-basic-checks", "try more seeds")],
+    [("", "try other kinds of run"), ("--fault pause --no-basic-checks", "try more seeds")],
 )
 def test_the_next_step_promises_what_the_planner_would_run(prepared, words, action):
     sweep = prepared(words)
