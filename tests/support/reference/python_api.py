@@ -9,13 +9,15 @@ import importlib
 import inspect
 import re
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import griffe
 import msgspec
 
 import splitbrain
+from splitbrain.harness.definition.config.table import SETTINGS
+from splitbrain.nemesis.plan.fault_base import Aimed
 from tests.support.reference.markdown import code, prose, table
 
 MODULES = (
@@ -39,6 +41,14 @@ HIDDEN_MEMBERS = {
                 "with_unchecked"},
     "Sim": {"claims", "capture", "expected_crashes", "conditions", "programs"},
 }  # fmt: skip
+#: The pages that explain the fields of these classes. Here, those fields are only declared.
+EXPLAINED_IN = {
+    "Config": "settings.md#settings",
+    "FaultEvent": "fault-plans.md#an-event",
+    "Trigger": "fault-plans.md#triggers",
+}
+#: The fields that most faults share.
+TARGET_FIELDS = ("aim", "nodes", "direction", "is_between", "peers")
 LINE_WIDTH = 110
 
 
@@ -91,15 +101,48 @@ def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
     meanings = {key: meaning for key, meaning in meanings.items() if _is_shown(name, key)}
     yield _python(_constructor(name, cls, members))
     yield from _docstring(definition)
-    public = {key: member for key, member in members.items() if not key.startswith("_")}
-    if issubclass(cls, splitbrain.System) and cls is not splitbrain.System:  # a base class of adapters
-        own = [key for base in reversed(lineage) if base.name != "System" for key in base.members]
-        yield from _members(
-            name, *({key: part[key] for key in own if key in part} for part in (public, meanings))
-        )
-        yield "It also has all members of [`System`](#splitbrainsystem)."
-    else:
-        yield from _members(name, public, meanings)
+    parents = _exported_parents(cls)
+    inherited = {
+        key
+        for parent in parents
+        for base in parent.__mro__
+        if base in ours
+        for key, member in _definition(base.__module__, base.__name__).members.items()
+        if members.get(key) is member
+    }
+    own = {key: member for key, member in members.items() if key not in inherited and key[0] != "_"}
+    described = meanings.keys() - inherited - set(_explained_elsewhere(cls))
+    yield from _members(name, own, {key: meaning for key, meaning in meanings.items() if key in described})
+    if name in EXPLAINED_IN:
+        yield f"[Another page]({EXPLAINED_IN[name]}) explains the fields that have no description here."
+    if parents:
+        links = (f"[`{one.__name__}`](#{_exports()[one].replace('.', '').lower()})" for one in parents)
+        yield f"It also has all members of {' and '.join(links)}."
+
+
+@functools.cache
+def _exports() -> dict[type, str]:
+    """Return the title of each exported class."""
+    return {
+        value: f"{module.rpartition('.')[2]}.{name}"
+        for module in MODULES
+        for name in importlib.import_module(module).__all__
+        if isinstance(value := getattr(importlib.import_module(module), name), type)
+    }
+
+
+def _exported_parents(cls: type) -> list[type]:
+    """Return the nearest base classes that have an entry of their own."""
+    bases = [base for base in cls.__mro__[1:] if base in _exports() and not issubclass(base, BaseException)]
+    return [base for base in bases if not any(base in other.__mro__[1:] for other in bases)]
+
+
+def _explained_elsewhere(cls: type) -> Collection[str]:
+    if cls is splitbrain.Config:
+        return SETTINGS.keys() - {"scenario"}  # which is an object here
+    if cls.__name__ in EXPLAINED_IN:
+        return cls.__struct_fields__
+    return TARGET_FIELDS if issubclass(cls, Aimed) else ()
 
 
 def _is_shown(class_name: str, member: str) -> bool:
@@ -110,11 +153,14 @@ def _is_shown(class_name: str, member: str) -> bool:
 
 def _members(name: str, public: dict[str, griffe.Object], meanings: dict[str, str]) -> Iterator[str]:
     yield _attributes({key: member for key, member in public.items() if member.is_attribute}, meanings)
-    for key, member in public.items():
-        # A fault's `rule` is how the nemesis applies it.
-        if member.is_function and key != "rule":
-            yield _python(_signature(f"{name}.{key}", member))
-            yield from _docstring(member)
+    # A fault's `rule` is how the nemesis applies it.
+    methods = {key: member for key, member in public.items() if member.is_function and key != "rule"}
+    for key, method in methods.items():
+        if method.docstring:
+            yield _python(_signature(f"{name}.{key}", method))
+            yield from _docstring(method)
+    if plain := [_signature(f"{name}.{key}", method) for key, method in methods.items() if not method.docstring]:
+        yield "\n".join(["```python", *plain, "```"])
 
 
 def _constructor(name: str, cls: type, members: dict[str, griffe.Object]) -> str:

@@ -20,15 +20,18 @@ def first_cells(text, count):
     return [word for cell in cells for word in re.findall(r"`([\w-]+)", cell)]
 
 
-def python_names(name, text):
+def python_names(name, entries):
+    text = entries[name]
     yield name
     for declarations in re.findall(r"^- ((?:`[^`]*`(?:, )?)+)", text, re.MULTILINE):
         yield from (f"{name}.{attribute}" for attribute in re.findall(r"(?:^|, )`(\w+)", declarations))
-    for method, parameters in re.findall(
-        r"^```python\n(?:async )?\w+(\.\w+)?\(([^`]*)\)", text, re.MULTILINE
-    ):
+    code = "".join(re.findall(r"^```python\n([^`]*)", text, re.MULTILINE)).replace(",\n    ", ", ")
+    for method, parameters in re.findall(r"^(?:async )?\w+(\.\w+)?\((.*)\)", code, re.MULTILINE):
         yield name + method
         yield from (f"{name}{method}({parameter})" for parameter in re.findall(r"(\w+): ", parameters))
+    for parent in re.findall(r"(?:all members of|\) and) \[`(\w+)`\]", text):
+        (title,) = (title for title in entries if title.endswith(f".{parent}"))
+        yield from (name + one.removeprefix(title) for one in python_names(title, entries))
 
 
 def shown_names(docs):
@@ -43,9 +46,9 @@ def shown_names(docs):
     ):
         text = (docs / f"{page}.md").read_text(encoding="utf-8").partition("<!-- The rest is generated")[2]
         names.update(f"{kind} {word}" for word in first_cells(text, cells))
-    for title, text in sections(docs / "api.md"):
-        if title.startswith("`"):
-            names.update(python_names(title.strip("`"), text))
+    entries = {title.strip("`"): text for title, text in sections(docs / "api.md") if title.startswith("`")}
+    for name in entries:
+        names.update(python_names(name, entries))
     return names
 
 
