@@ -32,63 +32,55 @@ nav:
       - how-a-test-works.md
       - install.md
       - tutorial.md
-      - clusters.md
+  - Run nightly suites:
       - own-system.md
-  - What to test:
-      - embedded.md
-      - applications.md
-      - docker.md
-      - external.md
-      - own-client.md
-      - simulator.md
-      - maelstrom.md
-      - first-system.md
-      - history-format.md
-      - other-formats.md
-  - How to:
-      - sweeps.md
+      - clusters.md
       - nightly.md
-      - reproducing.md
-      - shrinking.md
-      - virtual.md
-      - virtual-containers.md
-      - failpoints.md
-      - membership.md
-      - secrets.md
-      - own-workload.md
+  - Check a history:
+      - history-format.md
+      - history-rules.md
+      - models.md
       - recording.md
       - convert.md
       - own-model.md
+      - transactions.md
+      - algorithms.md
+  - Reproduce a failure:
+      - reproducing.md
+      - virtual.md
+      - store.md
+  - What to test:
+      - docker.md
+      - external.md
+      - applications.md
+      - embedded.md
+      - simulator.md
+      - maelstrom.md
+      - systems.md
+  - Test more:
+      - sweeps.md
+      - faults.md
+      - fault-plans.md
+      - failpoints.md
+      - disks.md
+      - membership.md
+      - workloads.md
+      - own-workload.md
       - python.md
       - coming-from.md
   - Reference:
-      - glossary.md
+      - adapters.md
+      - verdicts.md
+      - exemptions.md
+      - nightly-rules.md
+      - secrets.md
       - commands.md
       - settings.md
       - api.md
-      - adapters.md
-      - systems.md
-      - store.md
-      - exemptions.md
-      - sweep-rules.md
-      - nightly-rules.md
-      - history-rules.md
-      - docker-rules.md
       - limits.md
-      - verdicts.md
-      - workloads.md
-      - workload-options.md
-      - models.md
-      - transactions.md
-      - algorithms.md
-      - nemesis.md
-      - faults.md
-      - disks.md
-      - fault-plans.md
-      - simulated.md
+      - glossary.md
   - Raft store:
       - raft.md
-      - raft-options.md
       - raft-http.md
   - Project:
       - changelog.md

@@ -18,9 +18,9 @@ PAGES = (
     *(
         f"docs/{name}.md"
         for name in (
-            "first-system", "maelstrom", "history-format", "nightly", "sweeps", "shrinking", "own-workload",
-            "own-model", "own-system", "docker", "workloads", "transactions", "nemesis", "fault-plans", "store",
-            "simulator", "raft-options", "convert",
+            "maelstrom", "history-format", "nightly", "sweeps", "reproducing", "own-workload", "own-model",
+            "own-system", "docker", "workloads", "transactions", "faults", "fault-plans", "store", "simulator",
+            "raft", "convert",
         )
     ),
 )  # fmt: skip
@@ -29,8 +29,8 @@ PAGES = (
 GUIDES = tuple(
     f"docs/{name}.md"
     for name in (
-        "how-a-test-works", "docker", "history-format", "sweeps", "nightly", "reproducing", "shrinking", "virtual",
-        "failpoints", "disks",
+        "how-a-test-works", "docker", "history-format", "sweeps", "nightly", "reproducing", "virtual", "failpoints",
+        "disks",
     )
 )  # fmt: skip
 #: The extra or the package that a page tells its reader to install.
@@ -48,7 +48,7 @@ SHORTER = {
 }
 #: The commands that end with exit code 1, and those that ask a question; all others must end with 0.
 INVALID = re.compile(
-    r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=\w+|scan_last="
+    r"(?<!hunt )--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=\w+|scan_last="
 )
 AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$|ops\.csv$")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
@@ -126,7 +126,7 @@ def files(page):
         "splitbrain.toml": blocks("docs/nightly.md", "toml")[0],
     }
     match name:
-        case "first-system":
+        case "maelstrom":
             found |= {"echo.py": python[0], "broadcast.py": python[1]}
         case "history-format":
             stale, errors, with_header = blocks(page, "json")
@@ -136,8 +136,8 @@ def files(page):
             found["history.jsonl"] = with_header
             found["client-0.jsonl"] = '{"f": "write", "value": 1, "start": 10, "end": 30}\n'
             found["client-1.jsonl"] = '{"f": "read", "value": 1, "start": 20, "end": 40}\n'
-        case "other-formats":
-            found["scans.jsonl"] = next(block for block in blocks(page, "json") if '"scan"' in block)
+        case "history-rules":
+            found["scans.jsonl"] = next(block for block in blocks(page, "json") if '"upto"' in block)
             found["ops.csv"] = blocks(page, "csv")[0]
         case "convert":
             found |= {"client.log": blocks(page, "text")[0], "layout.py": python[0]}
@@ -186,7 +186,7 @@ def servers(page, cwd, scripts):
         case "sweeps":
             with dask_cluster(cwd, workers=1, threads=1, python=scripts / "python") as (address, _):
                 yield {"tcp://scheduler:8786": address}
-        case "nemesis":
+        case "faults":
             two_versions_of_etcd(cwd)
             yield {}
         case _:

@@ -87,7 +87,7 @@ def ask_about_end(questions: Questions, path: str, where: str) -> None:
         f"{field_options([f'scan_end={path}'])} if the scan ends below that key, "
         f"{field_options([f'scan_last={path}'])} "
         f"if it includes it, or {field_options([f'scan_start={path}'])} if it starts there; or another role of "
-        f"docs/other-formats.md; or {field_options([f'ignore={path}'])} if it does not bound the scan",
+        f"docs/history-rules.md; or {field_options([f'ignore={path}'])} if it does not bound the scan",
     )
 
 

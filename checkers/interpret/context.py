@@ -42,7 +42,7 @@ class Context:
                 path,
                 f'the field "{path}" of the {shape.f} on {shape} could change the verdict: give '
                 f"{field_options([f'{new_role}={path}'])} if it is {meaning}, or another role of "
-                f"docs/other-formats.md, such as outcome; or "
+                f"docs/history-rules.md, such as outcome; or "
                 f"{field_options([f'ignore={path}'])} if it has no bearing on the operation",
             )
 

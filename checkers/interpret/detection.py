@@ -48,7 +48,7 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
         raise NoHistoryError(f"{source}: {problem}; {CONVERT_ADVICE}")
     raise NoHistoryError(
         f"{source}: unrecognized history format: the text begins with {first[:40]!r}. Expected JSON, "
-        "EDN, a Jepsen log or CSV; see docs/other-formats.md. Remove any text before the history, or "
+        "EDN, a Jepsen log or CSV; see docs/history-rules.md. Remove any text before the history, or "
         f"use --format. {CONVERT_ADVICE}"
     )
 

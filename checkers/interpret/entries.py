@@ -141,7 +141,7 @@ class Entries:
                 self._questions.ask(
                     path,
                     f'the field "{path}" on {shape} is {show(freeze(cell), 40)}, and not true or false: give '
-                    f"{true} or {false}, another role of docs/other-formats.md, or {ignore}",
+                    f"{true} or {false}, another role of docs/history-rules.md, or {ignore}",
                 )
 
     def _type_of(self, shape: Shape) -> Any:

@@ -60,7 +60,7 @@ def question_on_fields(
         subject = f"{_listed(list(leftovers), 'and')} {'have' if len(leftovers) > 1 else 'has'}"
         answer = field_options([*proposed, f"ignore={','.join(leftovers)}"])
         lines.append(f"If{', besides,' if proposed else ''} {subject} {_HAS_NO_BEARING}, add: {answer}")
-        lines.append("Otherwise give a role of docs/other-formats.md, such as one of these:")
+        lines.append("Otherwise give a role of docs/history-rules.md, such as one of these:")
     has_clients = any(layout.role_of(path) == "process" for one in cells for path in one)
     for path, values in list(leftovers.items())[:_OFFERS_MAX]:
         offers = list(_offers(path, values))
@@ -77,7 +77,7 @@ def question_on_field(path: str, value: Any, where: str) -> str:
     return (
         f'the field "{path}" (such as {_shown(value)} on {where}) could change the verdict: give '
         f"{field_options([f'ignore={path}'])} if it has {_HAS_NO_BEARING}; {'; '.join(_offers(path, [value]))}; "
-        "or another role of docs/other-formats.md"
+        "or another role of docs/history-rules.md"
     )
 
 

@@ -93,7 +93,7 @@ def read_history(
         path: a file, which may be compressed; the directory or zip file of a run; or ``-`` for standard input.
         format: ``jsonl``, ``json``, ``edn``, ``jepsen-log``, ``csv``, ``plume``, or ``auto`` to detect the format.
         order: the source of the event order: ``index``, ``time``, ``lines``, or ``auto`` to detect it.
-        fields: the roles of the file's custom fields, each as ``ROLE=FIELD`` (docs/other-formats.md).
+        fields: the roles of the file's custom fields, each as ``ROLE=FIELD`` (docs/history-rules.md).
         convert: a function from each record to its operations, or its name as ``FILE.py:FUNCTION`` (docs/convert.md).
             With it, the format may also be ``text``.
 

@@ -18,7 +18,7 @@ from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.interpret.names import SCAN_ROLES, field_of, role_of, word
 from splitbrain.checkers.interpret.times import UNITS_NS, unit_of
 
-#: The roles that ``--field`` can give; see docs/other-formats.md.
+#: The roles that ``--field`` can give; see docs/history-rules.md.
 ROLES = (
     *("process", "type", "f", "key", "value", "time", "index", "node", "revision", "final"),
     *("call", "return", "duration", "id", "old", "new", "argument", "result", "input"),

@@ -1,4 +1,4 @@
-"""etcd, tested through a client written in Go; docs/own-client.md has the commands."""
+"""etcd, tested through a client written in Go; docs/adapters.md#client-programs has the commands."""
 
 import splitbrain
 

@@ -1,4 +1,4 @@
-// A client of etcd that splitbrain drives over standard input and output; see docs/own-client.md.
+// A client of etcd that splitbrain drives over standard input and output; see docs/adapters.md#client-programs.
 //
 // It uses etcd's JSON gateway, so it needs only Go's standard library. Call your own client library in perform.
 package main

@@ -12,25 +12,37 @@ from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 
 #: The pages, in groups. The design decisions in `adr/` are not listed, but can be printed.
 GROUPS = {
-    "Start here": "how-a-test-works install tutorial clusters own-system",
-    "Guides: what to test": (
-        "embedded applications docker external own-client simulator maelstrom first-system history-format "
-        "other-formats"
+    "Start here": "how-a-test-works install tutorial",
+    "Run nightly suites": "own-system clusters nightly",
+    "Check a history": (
+        "history-format history-rules models recording convert own-model transactions algorithms"
     ),
-    "Guides: how to": (
-        "sweeps nightly reproducing shrinking virtual virtual-containers failpoints membership secrets "
-        "recording convert own-workload own-model python coming-from"
+    "Reproduce a failure": "reproducing virtual store",
+    "What to test": "docker external applications embedded simulator maelstrom systems",
+    "Test more": (
+        "sweeps faults fault-plans failpoints disks membership workloads own-workload python coming-from"
     ),
-    "Reference: interfaces": (
-        "glossary commands settings api adapters systems store exemptions sweep-rules nightly-rules history-rules "
-        "docker-rules limits"
-    ),
-    "Reference: checks and faults": (
-        "verdicts workloads workload-options models transactions algorithms nemesis faults disks fault-plans "
-        "simulated"
-    ),
+    "Reference": "adapters verdicts exemptions nightly-rules secrets commands settings api limits glossary",
+    "Raft store": "raft raft-http",
     "Project": "changelog findings measurements",
-    "Raft store": "raft raft-options raft-http",
+}
+#: Where a former page is now, and those of its sections that went elsewhere or got another name. Stored reports and
+#: the messages of releases name them. The site redirects them too.
+MOVED = {
+    "docker-rules": "docker",
+    "first-system": "maelstrom#your-first-node",
+    "nemesis": "faults",
+    "other-formats": "history-rules",
+    "own-client": "adapters#client-programs",
+    "raft-options": "raft#options",
+    "shrinking": "reproducing#rules-of-replay",
+    "simulated": "simulator#what-is-simulated",
+    "sweep-rules": "sweeps#basic-checks",
+    "sweep-rules#backgrounds": "sweeps#scripts-and-backgrounds",
+    "sweep-rules#liveness": "exemptions#liveness",
+    "sweep-rules#the-longest-outage": "exemptions#the-longest-outage",
+    "virtual-containers": "virtual#images-and-compose-files",
+    "workload-options": "workloads",
 }
 
 
@@ -53,11 +65,24 @@ def main(args: argparse.Namespace) -> int:
             print_listing(group, {name: _title(pages[name]) for name in names.split()})
         sys.stdout.write(f"Start with `splitbrain docs tutorial`. The files are in {folder}\n")
         return 0
-    name = args.page.partition("#")[0].removeprefix("docs/").removesuffix(".md")
+    name = current_address(args.page).partition("#")[0]
     if name not in pages:
         raise ConfigError(unknown_name("page", name, pages, "docs"))
     sys.stdout.write(pages[name].read_text(encoding="utf-8"))
     return 0
+
+
+def current_address(cited: str) -> str:
+    """Return the place of a page or a section today, as `PAGE` or `PAGE#SECTION`.
+
+    >>> current_address("docs/nemesis.md#backends"), current_address("own-client")
+    ('faults#backends', 'adapters#client-programs')
+    """
+    path, sign, section = cited.partition("#")
+    name = path.removeprefix("docs/").removesuffix(".md")
+    if (address := name + sign + section) in MOVED:
+        return MOVED[address]
+    return MOVED.get(name, name).partition("#")[0] + sign + section
 
 
 def _manual_folder() -> Path:

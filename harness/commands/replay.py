@@ -86,7 +86,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--tries", type=int, metavar="N",
         help="replay exactly N times, and count the failures (default: retry until the failure recurs, up to a "
-        "limit; see docs/shrinking.md)",
+        "limit; see docs/reproducing.md)",
     )  # fmt: skip
     add(
         "--cluster", metavar="KIND",

@@ -41,7 +41,7 @@ def check(plan: Plan, system: Driver, tracer: Path) -> None:
     if problem := _why_no_container(tracer, blueprint.image.root):
         raise SetupError(
             f"cluster 'virtual': {problem}; an image needs Linux 5.12, overlayfs in a user namespace, and extended "
-            "attributes in $TMPDIR (see docs/virtual-containers.md), or use --cluster docker or compose"
+            "attributes in $TMPDIR (see docs/virtual.md), or use --cluster docker or compose"
         )
 
 

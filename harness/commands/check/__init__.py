@@ -130,7 +130,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--format",
         choices=("auto", *FORMATS, "text"),
         default="auto",
-        help="format of the file (default: detected); text is for --convert; see docs/other-formats.md",
+        help="format of the file (default: detected); text is for --convert; see docs/history-rules.md",
     )
     add(
         "--convert",
@@ -146,7 +146,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
         "To skip a field, pass ignore=FIELD. To say what an error means, pass absent=TEXT or mismatch=TEXT. "
-        f"ROLE is one of {', '.join(sorted(ROLES))}; docs/other-formats.md defines each role",
+        f"ROLE is one of {', '.join(sorted(ROLES))}; docs/history-rules.md defines each role",
     )
     add_assume_flag(parser, "field")
     add(

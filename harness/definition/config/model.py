@@ -76,11 +76,11 @@ class Config(
         concurrency: the number of concurrent client processes.
         rate_hz: operations per second, over all clients.
         time_limit_s: the period during which operations are started and faults are injected.
-        faults: kinds of fault, or compositions such as `mix(kill,pause)` (docs/nemesis.md); empty for no faults.
+        faults: kinds of fault, or compositions such as `mix(kill,pause)` (docs/faults.md); empty for no faults.
         fault_interval_s: the mean time between two faults of the same kind.
         fault_intensity: a factor for the frequency of faults; 2 doubles it.
         failover_s, restart_s: the time that the system needs to replace its leader (0: no failover), and to serve
-            clients again after all nodes restart. Fault durations are scaled to these times; see docs/nemesis.md.
+            clients again after all nodes restart. Fault durations are scaled to these times; see docs/faults.md.
         require_effect: whether the verdict is unknown if some kind of fault had no effect. By default, only kinds that
             were requested explicitly must have an effect.
         require_failover: whether the verdict is unknown if faults hit the leader and no other node took over. Defaults

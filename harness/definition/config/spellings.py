@@ -15,7 +15,7 @@ from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 
 #: The settings that are tables of options, each with the command or page that documents the options.
-OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft-options.md"}
+OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft.md#options"}
 #: The name of the setting for each accepted spelling: the name itself, and its flag with underscores.
 _NAMES = {
     spelling: name

@@ -140,7 +140,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "system_options", "--system-option", "NAME=VALUE", owner="system",
-            help="set an option of the built-in Raft store (see docs/raft-options.md), or an attribute of your "
+            help="set an option of the built-in Raft store (see docs/raft.md#options), or an attribute of your "
             "adapter; repeatable. Give a secret as NAME=env:VARIABLE (see docs/secrets.md)",
         ),
         Setting(
@@ -282,7 +282,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         Setting(
             "faults", "--fault", "NAME", scope="both",
             help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. They replace the "
-            "default faults, and those that a sweep would choose. To combine or aim them, see docs/nemesis.md",
+            "default faults, and those that a sweep would choose. To combine or aim them, see docs/faults.md",
         ),
         Setting(
             "added_faults", "--add-fault", "NAME",

@@ -1,4 +1,4 @@
-"""Clients in any language: programs that exchange JSON lines on standard input and output (docs/own-client.md).
+"""Clients in any language: programs that exchange JSON lines on standard input and output (docs/adapters.md).
 
 One process is one connection. `ProgramAdapter` translates its responses into the returns and exceptions of any other
 adapter, so the outcomes of `harness.definition.drivers.contract` apply unchanged. A process that is late, exits or

@@ -262,7 +262,7 @@ class System:
             faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
             It follows from the executables that `start` names or that its scripts `exec`; set it for any other.
         client_command: the command line of a client in any language, which replaces `connect` and the operation
-            methods, and also `leads` if that is not defined; see docs/own-client.md.
+            methods, and also `leads` if that is not defined; see docs/adapters.md#client-programs.
         client_operations: the operation methods which that program implements.
         client_files: files and directories that clients need if they run in a container, such as certificates.
         retries_safely: whether the client may repeat a write, because the server recognizes duplicates.

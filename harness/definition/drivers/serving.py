@@ -327,7 +327,7 @@ class Server:
             try:
                 await call(self._poll_threads, program.check, node)
             except ClientProgramError as error:
-                exit_with(f"the client program failed: {error}; see docs/own-client.md")
+                exit_with(f"the client program failed: {error}; see docs/adapters.md#client-programs")
 
     async def _digests(self, node: Node) -> dict[str, Any]:
         if self._wiretap.is_open:  # see `_look`

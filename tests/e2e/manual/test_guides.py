@@ -59,7 +59,7 @@ def test_the_history_of_the_first_page_needs_its_indeterminate_write(cli, tmp_pa
         assert done.returncode == code, done
 
 
-@pytest.mark.parametrize("page", ["docs/history-format.md", "docs/other-formats.md"])
+@pytest.mark.parametrize("page", ["docs/history-format.md", "docs/history-rules.md"])
 def test_histories_are_checked_as_shown(follow, tmp_path, page):
     for name, text in manual.files(page).items():
         (tmp_path / name).write_text(text)
@@ -98,10 +98,9 @@ def test_a_store_of_files_loses_a_write_as_shown(follow, tmp_path, page):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("page", ["docs/reproducing.md", "docs/shrinking.md"])
-def test_a_failure_is_replayed_and_shrunk_as_shown(follow, limit_shrinking, page):
+def test_a_failure_is_replayed_and_shrunk_as_shown(follow, limit_shrinking):
     limit_shrinking(attempts=2_000)
-    for transcript in manual.transcripts(page):
+    for transcript in manual.transcripts("docs/reproducing.md"):
         follow(transcript, 1)
 
 

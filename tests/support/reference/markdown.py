@@ -9,7 +9,7 @@ def prose(text: str) -> str:
     parts = re.split(r"(`[^`]*`)", text.replace("``", "`"))
     for index in range(0, len(parts), 2):  # the parts outside code spans
         part = parts[index].replace("<", "&lt;")
-        parts[index] = re.sub(r"docs/([\w-]+\.md)", r"[\1](\1)", part)
+        parts[index] = re.sub(r"docs/(([\w-]+\.md)(?:#[\w-]+)?)", r"[\2](\1)", part)
     return "".join(parts)
 
 

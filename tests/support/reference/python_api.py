@@ -159,7 +159,9 @@ def _members(name: str, public: dict[str, griffe.Object], meanings: dict[str, st
         if method.docstring:
             yield _python(_signature(f"{name}.{key}", method))
             yield from _docstring(method)
-    if plain := [_signature(f"{name}.{key}", method) for key, method in methods.items() if not method.docstring]:
+    if plain := [
+        _signature(f"{name}.{key}", method) for key, method in methods.items() if not method.docstring
+    ]:
         yield "\n".join(["```python", *plain, "```"])
 
 

@@ -42,7 +42,7 @@ def shown_names(docs):
     for kind, page, cells in (
         ("setting", "settings", 2),
         ("fault", "faults", 1),
-        ("raft", "raft-options", 2),
+        ("raft", "raft", 2),
     ):
         text = (docs / f"{page}.md").read_text(encoding="utf-8").partition("<!-- The rest is generated")[2]
         names.update(f"{kind} {word}" for word in first_cells(text, cells))

@@ -47,7 +47,7 @@ def fields(one, without=()):
 
 
 def test_the_destructive_kinds_are_those_of_the_code():
-    page = (DOCS / "nemesis.md").read_text()
+    page = (DOCS / "faults.md").read_text()
     exceptions = words(page.partition("Only four kinds of fault")[2].partition(". ")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 

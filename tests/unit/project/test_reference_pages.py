@@ -19,11 +19,11 @@ PAGES = {
     "docs/commands.md": catalogues.commands,
     "docs/exemptions.md": catalogues.exemptions,
     "docs/faults.md": catalogues.faults,
-    "docs/raft-options.md": catalogues.raft_options,
+    "docs/raft.md": catalogues.raft_options,
     "docs/settings.md": catalogues.settings,
-    "docs/sweep-rules.md": catalogues.run_kinds,
+    "docs/sweeps.md": catalogues.run_kinds,
     "docs/verdicts.md": catalogues.unknown_codes,
-    "docs/workload-options.md": catalogues.workloads,
+    "docs/workloads.md": catalogues.workloads,
 }
 
 

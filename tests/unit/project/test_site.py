@@ -41,6 +41,9 @@ def test_the_site_builds(copy):
     tutorial = (copy / "site" / "tutorial.html").read_text()
     assert 'id="3-shrink-the-failure"' in tutorial, "other pages link to it"
     assert '<span class="k">class</span>' in tutorial, "code has syntax colours"
+    moved = (copy / "site" / "sweep-rules.html").read_text()
+    assert '"#liveness": "exemptions.html#liveness"' in moved
+    assert '"sweeps.html" + location.hash' in moved
     for page in (copy / "site").rglob("*.html"):
         loaded = re.findall(
             r'<(?:script|link|img)\b[^>]* (?:src|href)="((?:https?:)?//[^"]*)', page.read_text()

@@ -90,7 +90,7 @@ def test_logs_that_lose_their_ends_or_skip_messages_are_invalid(tmp_path, right,
 @pytest.mark.system
 def test_the_first_system_of_the_manual(tmp_path):
     """Its steps: an echo, nodes that tell nobody, nodes that tell once, and nodes that repeat what they know."""
-    page = (NODES.parents[1] / "docs" / "first-system.md").read_text()
+    page = (NODES.parents[1] / "docs" / "maelstrom.md").read_text()
     echo, silent, telling, gossip, cases = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
 
     def edited(text, *edits):

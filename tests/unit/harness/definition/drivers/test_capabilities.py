@@ -151,15 +151,20 @@ def test_a_protocol_has_the_signatures_that_count_and_lends_no_stub(protocol, na
 
 
 def test_each_member_in_the_manual_is_in_the_python_reference():
-    section = (DOCS / "adapters.md").read_text().partition("## Members")[2].partition("\n## ")[0]
-    members = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|.*", section, re.MULTILINE))))
+    table = (
+        (DOCS / "adapters.md")
+        .read_text()
+        .partition("| members | must be named again")[2]
+        .partition("\n\n")[0]
+    )
+    members = set(re.findall(r"`(\w+)`", table)) - {"read", "write"}
     parts = re.findall(
         r"^### `(?:splitbrain\.System|adapters\.Supports\w+)`(.*?)(?=^### )",
         (DOCS / "api.md").read_text(),
         re.MULTILINE | re.DOTALL,
     )
     documented = set(re.findall(r"`(\w+): |^\w+\.(\w+)\(", "".join(parts), re.MULTILINE))
-    assert {"voters", "is_settled", "delete"} <= members
+    assert {"voters", "survives", "delete"} <= members
     assert members - {name for pair in documented for name in pair} == set()
 
 
