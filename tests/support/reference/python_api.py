@@ -7,6 +7,7 @@ import dataclasses
 import functools
 import importlib
 import inspect
+import itertools
 import re
 import textwrap
 from collections.abc import Collection, Iterator
@@ -17,7 +18,9 @@ import msgspec
 
 import splitbrain
 from splitbrain.harness.definition.config.table import SETTINGS
-from splitbrain.nemesis.plan.fault_base import Aimed
+from splitbrain.nemesis.plan.faults import FAULT_TYPES
+from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.trigger import Trigger
 from tests.support.reference.markdown import code, prose, table
 
 MODULES = (
@@ -41,14 +44,6 @@ HIDDEN_MEMBERS = {
                 "with_unchecked"},
     "Sim": {"claims", "capture", "expected_crashes", "conditions", "programs"},
 }  # fmt: skip
-#: The pages that explain the fields of these classes. Here, those fields are only declared.
-EXPLAINED_IN = {
-    "Config": "settings.md#settings",
-    "FaultEvent": "fault-plans.md#an-event",
-    "Trigger": "fault-plans.md#triggers",
-}
-#: The fields that most faults share.
-TARGET_FIELDS = ("aim", "nodes", "direction", "is_between", "peers")
 LINE_WIDTH = 110
 
 
@@ -99,8 +94,11 @@ def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
     meanings = dict(pair for base in lineage for pair in _attribute_meanings(base))
     members = {key: member for key, member in members.items() if _is_shown(name, key)}
     meanings = {key: meaning for key, meaning in meanings.items() if _is_shown(name, key)}
-    yield _python(_constructor(name, cls, members))
-    yield from _docstring(definition)
+    if constructor := _constructor(name, cls, members):
+        yield _python(constructor)
+    yield from itertools.islice(
+        _docstring(definition), 1 if cls is Trigger else None
+    )  # the rest explains fields
     parents = _exported_parents(cls)
     inherited = {
         key
@@ -112,9 +110,12 @@ def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
     }
     own = {key: member for key, member in members.items() if key not in inherited and key[0] != "_"}
     described = meanings.keys() - inherited - set(_explained_elsewhere(cls))
+    for parent in parents:  # an attribute that only gets another default
+        above = _attribute_meanings(_definition(parent.__module__, parent.__name__))
+        described -= {key for key, meaning in above if meanings.get(key) == meaning}
     yield from _members(name, own, {key: meaning for key, meaning in meanings.items() if key in described})
-    if name in EXPLAINED_IN:
-        yield f"[Another page]({EXPLAINED_IN[name]}) explains the fields that have no description here."
+    if cls is splitbrain.Config:
+        yield "[Settings](settings.md#settings) explains the fields."
     if parents:
         links = (f"[`{one.__name__}`](#{_exports()[one].replace('.', '').lower()})" for one in parents)
         yield f"It also has all members of {' and '.join(links)}."
@@ -138,11 +139,10 @@ def _exported_parents(cls: type) -> list[type]:
 
 
 def _explained_elsewhere(cls: type) -> Collection[str]:
+    """Return the fields that settings.md or fault-plans.md explains. Here, they are only declared."""
     if cls is splitbrain.Config:
         return SETTINGS.keys() - {"scenario"}  # which is an object here
-    if cls.__name__ in EXPLAINED_IN:
-        return cls.__struct_fields__
-    return TARGET_FIELDS if issubclass(cls, Aimed) else ()
+    return cls.__struct_fields__ if cls in (*FAULT_TYPES, FaultEvent, Trigger) else ()
 
 
 def _is_shown(class_name: str, member: str) -> bool:
@@ -171,7 +171,7 @@ def _constructor(name: str, cls: type, members: dict[str, griffe.Object]) -> str
     if "__init__" in members:
         return _signature(name, members["__init__"]).removesuffix(" -> None")
     if not (issubclass(cls, msgspec.Struct | tuple) or dataclasses.is_dataclass(cls)):
-        return f"class {name}"
+        return ""
     fields = [
         field
         for field in inspect.signature(cls).parameters.values()
@@ -179,6 +179,8 @@ def _constructor(name: str, cls: type, members: dict[str, griffe.Object]) -> str
     ]
     positional = [field.name for field in fields if field.kind != field.KEYWORD_ONLY]
     keywords = [field.name for field in fields if field.kind == field.KEYWORD_ONLY]
+    if not positional:  # the list of its fields says the rest
+        return ""
     return f"{name}({', '.join([*positional, '*', *keywords] if keywords else positional)})"
 
 
@@ -258,7 +260,7 @@ def _entries(body: str) -> list[tuple[str, str]]:
 
 def _text(paragraph: str) -> str:
     if paragraph.startswith((">>>", "    ")):
-        example = re.sub(r">>> from splitbrain\.\w+\..*\n", "", paragraph)  # internal paths of public names
+        example = re.sub(r">>> from splitbrain\..*\n", "", paragraph)  # the page says what examples import
         return f"```python\n{textwrap.dedent(example)}\n```"
     return prose(paragraph)
 
