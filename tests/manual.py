@@ -48,9 +48,9 @@ SHORTER = {
 }
 #: The commands that end with exit code 1, and those that ask a question; all others must end with 0.
 INVALID = re.compile(
-    r"(?<!hunt )--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=\w+|scan_last="
+    r"(?<!hunt )--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=\w+"
 )
-AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$|ops\.csv$")
+AMBIGUOUS = re.compile(r"errors\.jsonl --model \S+$|ops\.csv$")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
 STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
 
@@ -137,7 +137,6 @@ def files(page):
             found["client-0.jsonl"] = '{"f": "write", "value": 1, "start": 10, "end": 30}\n'
             found["client-1.jsonl"] = '{"f": "read", "value": 1, "start": 20, "end": 40}\n'
         case "history-rules":
-            found["scans.jsonl"] = next(block for block in blocks(page, "json") if '"upto"' in block)
             found["ops.csv"] = blocks(page, "csv")[0]
         case "convert":
             found |= {"client.log": blocks(page, "text")[0], "layout.py": python[0]}
