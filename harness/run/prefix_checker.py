@@ -17,15 +17,16 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers import Budget, History, Model, Op, Verdict
+from splitbrain.checkers import Budget, Model, Op, Verdict
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.judge.catalogue import CHECKERS
-from splitbrain.checkers.linear import scans
-from splitbrain.checkers.models import Register, model_by_name
+from splitbrain.checkers.models import model_by_name
 from splitbrain.harness.run.checks.history.linearizable import judge_run
 
 INTERVAL_S = 0.5
-PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it
+#: A pause is at least this many times the CPU time of the check before it. So a longer history is checked less often,
+#: and each check costs a fixed share of the time in which its new operations were made.
+PAUSE_FACTOR = 20
 CHECK_S_MAX = 10.0
 NICENESS = 10
 # The message fits into a pipe's buffer, so the process can exit before the parent reads it.
@@ -41,27 +42,11 @@ def judges_prefixes(call: CheckerCall) -> bool:
     )
 
 
-def check_prefix(
-    ops: Sequence[Op], model: Model | None, checkers: Sequence[CheckerCall], checked: int = 0
-) -> Verdict | None:
-    """Return an invalid verdict on the start of a history, or None. Its first `checked` events had no violation."""
+def check_prefix(ops: Sequence[Op], model: Model | None, checkers: Sequence[CheckerCall]) -> Verdict | None:
+    """Return an invalid verdict on the start of a history, or None."""
     budget = Budget(seconds=CHECK_S_MAX)
-    if model is not None:
-        parts = [ops]
-        if scans.has_scans(history := History.of(ops), model):
-            model = scans.key_model(model)
-            parts = [
-                part.lines for part in scans.projections(history).values() if part.lines[-1].index >= checked
-            ]
-        elif isinstance(model, Register):
-            # Registers are independent, so only the keys with new events need another check.
-            keys = {str(op.key) for op in ops[checked:]}
-            parts = [[op for op in ops if str(op.key) in keys]]
-        for part in parts:
-            verdict, _ = judge_run(part, model, budget=budget, detail="verdict")
-            if verdict.valid == "invalid":
-                return verdict
-    verdicts = (judge_run(ops, call, budget=budget, detail="verdict")[0] for call in checkers)
+    targets: Sequence[Model | CheckerCall] = checkers if model is None else [model, *checkers]
+    verdicts = (judge_run(ops, target, budget=budget, detail="verdict")[0] for target in targets)
     return next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
 
 
@@ -109,10 +94,10 @@ def _follow(history: str, model_name: str, checkers_json: str) -> str:
         file.readline()  # the header
         # Pause between checks. Standard input becomes readable only when the parent closes it or exits.
         while not select.select([sys.stdin], [], [], pause_s)[0]:
-            started_s, checked = time.process_time(), len(ops)
+            started_s = time.process_time()
             *lines, partial_line = (partial_line + file.read()).split(b"\n")
             ops += map(decoder.decode, lines)
-            if lines and (verdict := check_prefix(ops, model, checkers, checked)) is not None:
+            if lines and (verdict := check_prefix(ops, model, checkers)) is not None:
                 return verdict.lines()[0].removeprefix("invalid: ")[:MESSAGE_CHARS]
             pause_s = max(INTERVAL_S, PAUSE_FACTOR * (time.process_time() - started_s))
     return ""

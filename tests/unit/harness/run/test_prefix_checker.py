@@ -1,7 +1,6 @@
 """Checks during a run find violations, and never stop a correct system."""
 
 import contextlib
-import itertools
 import os
 import time
 
@@ -25,15 +24,19 @@ SERVED = [name for name in workloads.WORKLOADS if workloads.contract_of(name) in
 
 
 @pytest.mark.parametrize(("seconds", "seeds"), [(1, 1), pytest.param(8, 3, marks=pytest.mark.long)])
-@pytest.mark.parametrize("workload", SERVED)
-def test_no_prefix_of_a_correct_history_is_a_violation(workload, seconds, seeds):
-    config = Config(workload=workload, nodes=3, time_limit_s=seconds, rate_hz=40, recovery_s=0)
+@pytest.mark.parametrize(
+    ("workload", "options"), [*((name, {}) for name in SERVED), ("register", {"scan": True, "delete": True})]
+)
+def test_no_prefix_of_a_correct_history_is_a_violation(workload, options, seconds, seeds):
+    config = Config(
+        workload=workload, workload_options=options, nodes=3, time_limit_s=seconds, rate_hz=40, recovery_s=0
+    )
     components = resolve(config)
     checkers = [*filter(judges_prefixes, components.checkers)]
     for seed in range(seeds):
         ops = run_in_memory(plans.draw(config, seed)).recorder.ops
-        for start, end in itertools.pairwise(range(0, len(ops), 7)):
-            assert check_prefix(ops[:end], components.model, checkers, start) is None
+        for end in range(7, len(ops), 7):
+            assert check_prefix(ops[:end], components.model, checkers) is None
 
 
 @pytest.mark.integration
