@@ -27,6 +27,9 @@ Schedulers
     leader if it can, and the first episodes of the kinds follow one another. Later ones drift, and some overlap. The
     first power loss hits all nodes, since a replica that stays up hides what the others lose.
 
+    `_PackedDrawer` leaves out the calm time that a majority does not need. Disruptive kinds take turns, with single
+    faults of about one failover. Only a fault that leaves no majority keeps its length and its time to recover.
+
     `_ApplicationDrawer` is for an *application*: services with different roles, such as an API and its database.
 
 >>> from random import Random
@@ -72,6 +75,7 @@ from splitbrain.nemesis.plan.timing import (
     SERVING_FACTOR,
     UNIT_MS_MIN,
     Timing,
+    has_plain_faults,
     is_disruptive,
 )
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -109,6 +113,7 @@ def draw(  # noqa: PLR0913 - options by keyword
     damaged_nodes: int | None = None,
     layout: Layout | None = None,
     length_ms: float | None = None,
+    is_packed: bool = False,
 ) -> Plan:
     """Draw the fault events of a run, sorted by start time.
 
@@ -125,6 +130,7 @@ def draw(  # noqa: PLR0913 - options by keyword
         damaged_nodes: how many nodes the destructive faults hit together; by default at most a minority.
         layout: the roles of the nodes; by default each node is its own.
         length_ms: how long each fault lasts, unless its kind consists of several steps or has a trigger.
+        is_packed: whether faults that leave a majority follow each other closely, if there is a `timing`.
     """
     chosen = [parse(entry, catalogue) if isinstance(entry, str) else entry for entry in dict.fromkeys(kinds)]
     layout = layout or Layout({node: node for node in nodes})
@@ -141,7 +147,8 @@ def draw(  # noqa: PLR0913 - options by keyword
             nodes, stream, interval_ms, intensity, timing or Timing(0, 0), fault_kinds
         )
     elif timing is not None:
-        drawer = _TimedDrawer(nodes, stream, interval_ms, intensity, timing, fault_kinds)
+        drawer_type = _PackedDrawer if is_packed and length_ms is None else _TimedDrawer
+        drawer = drawer_type(nodes, stream, interval_ms, intensity, timing, fault_kinds)
     else:
         drawer = _Drawer(nodes, stream, interval_ms, intensity, fault_kinds)
     drawer.length_ms = length_ms
@@ -542,6 +549,35 @@ class _TimedDrawer(_Drawer):
             (fault, msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)) if when else None)
             for fault, when in super()._faults_with_triggers(fault_kind, episode, random, length_ms / scale)
         ]
+
+
+class _PackedDrawer(_TimedDrawer):
+    """A scheduler for real time, where a calm second costs as much as one with a fault."""
+
+    def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
+        if not isinstance(composition, Combination) or composition.operator != "any":
+            yield from super().events(composition, start_ms, end_ms)
+            return
+        names = [part for part in composition.parts if isinstance(part, str)]
+        packed = [name for name in names if has_plain_faults(self._kinds[name])]
+        # Two disruptive faults at once might leave no majority, so they share a timeline. Each mild kind has its own.
+        disruptive = [name for name in packed if name in self._disruptive_kinds]
+        timelines = [disruptive, *([name] for name in packed if name not in disruptive)]
+        for timeline in filter(None, timelines):
+            yield from self._place(self._packed_episodes(timeline), start_ms, end_ms)
+        others = tuple(part for part in composition.parts if part not in packed)
+        yield from super().events(Combination("any", others), start_ms, end_ms)
+
+    def _packed_episodes(self, names: Sequence[str]) -> _Episodes:
+        """Yield single faults of the named kinds, in shuffled turns."""
+        random, timing = self._random(f"packed/{names[0]}"), self._timing
+        faults = {name: self._kinds[name].draw(self._nodes, self._random(name)) for name in names}
+        gap_ms = timing.unit_ms * uniform(random, 0.5, 1.0)  # the first fault needs writes to endanger
+        for name in deck(random, names):
+            fault_kind, fault = self._kinds[name], next(faults[name])
+            length_ms, rest_ms = timing.packed(fault_kind, fault, len(self._nodes), random)
+            yield fault_kind, _Episode(gap_ms, [(0.0, length_ms)], iter([fault])), random
+            gap_ms = rest_ms
 
 
 class _ApplicationDrawer(_TimedDrawer):

@@ -19,7 +19,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
-from splitbrain.nemesis.draws import uniform
+from splitbrain.nemesis.draws import log_uniform, uniform
+from splitbrain.nemesis.plan.faults import Degrading, Fault, Kill, Partition, Pause
 from splitbrain.nemesis.plan.kinds import FaultKind
 
 REFERENCE_FAILOVER_MS = 200.0
@@ -29,6 +30,10 @@ FAULT_LENGTH_FACTORS = (1.5, 2.5)
 #: The time in which clients are served between two episodes, as a multiple of the recovery time.
 SERVING_FACTOR = 1.5
 SERIES_FACTOR_MAX = 4.0  # the longest series of short faults, as a multiple of the recovery time
+#: In a packed run, in failovers: the length of a disruptive fault, and the gap after it. After the shortest gaps, the
+#: next fault meets the nodes while they still catch up.
+PACKED_LENGTHS, PACKED_GAPS = (1.0, 1.5), (0.02, 0.6)
+PACKED_MILD_TIMES = (0.25, 0.6)  # both, for a fault that causes no failover
 
 _BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S = (1_500, 2_500), (6_000, 9_000), (11_000, 17_000), (31_000, 34_000)
 #: For an application (services with different roles): the ranges, in ms, from which each kind of outage takes its
@@ -83,6 +88,17 @@ class Timing(NamedTuple):
         """Draw the length of a fault that outlasts a failover."""
         return self.unit_ms * uniform(random, *FAULT_LENGTH_FACTORS)
 
+    def packed(self, kind: FaultKind, fault: Fault, nodes: int, random: Random) -> tuple[float, float]:
+        """Draw the length of a fault in a packed run of so many nodes, and the gap after it."""
+        if kind.is_mild:
+            length, gap = uniform(random, *PACKED_MILD_TIMES), uniform(random, *PACKED_MILD_TIMES)
+            return length * self.unit_ms, gap * self.unit_ms
+        if not isinstance(fault, Partition | Degrading | Kill | Pause) or 2 * len(fault.nodes) >= nodes:
+            return self.length_ms(random), (1 + SERVING_FACTOR) * self.recovery_ms
+        restart_ms = self.restart_ms if isinstance(fault, Kill) else 0.0
+        length, gap = uniform(random, *PACKED_LENGTHS), log_uniform(random, *PACKED_GAPS)
+        return length * self.unit_ms, restart_ms + gap * self.unit_ms
+
     def quorum_restarts(self, random: Random) -> list[tuple[float, float]]:
         """Draw the (gap, length) of four kills, which restart all nodes twice, each time with one minority kept down.
 
@@ -119,3 +135,10 @@ def is_disruptive(kind: FaultKind) -> bool:
     is_degrading = kind.category == "clock" or kind.is_mild
     # A kind with `only_with` just accompanies another kind, and one with `draw_windows` is armed throughout the run.
     return not is_degrading and kind.only_with is None and kind.draw_windows is None
+
+
+def has_plain_faults(kind: FaultKind) -> bool:
+    """Whether a kind hits links or processes with single faults at planned times, which can therefore be packed."""
+    has_own_rhythm = kind.only_flaps or kind.is_lasting or kind.rolls or kind.draw_restarts
+    is_reactive = kind.draw_trigger or kind.draw_script or kind.draw_steps or kind.draw_windows
+    return kind.category in ("network", "process") and not (has_own_rhythm or is_reactive)

@@ -143,6 +143,8 @@ class Config(
         added_faults: kinds of fault to inject beside `faults` or their defaults. A sweep keeps all its kinds of run.
         pass_env: the variables of the shell that reach the adapter, its clients and its nodes, although they look like
             secrets; see docs/secrets.md.
+        packed_faults: whether the faults that leave a majority follow each other closely. It needs the system's
+            failover time.
     """
 
     cluster: str = "sim"
@@ -211,6 +213,7 @@ class Config(
     stop_after_faults: bool = False
     added_faults: tuple[str, ...] = ()
     pass_env: tuple[str, ...] = ()
+    packed_faults: bool = False
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

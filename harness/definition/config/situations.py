@@ -14,8 +14,8 @@ SLOW_DISKS_CHECK = "slow-disks"
 #: seeds. Those find most other bugs, and cost less than a storage seed with its restarts.
 OPENING_CHECKS, OPENING_SEEDS = 5, 3
 #: The edition of the order in which seeds get their kinds of run. A resumed sweep keeps its own. 1 added
-#: `single-requests`.
-SEED_ORDER = 1
+#: `single-requests`, and 2 the seeds with four nodes and with packed faults.
+SEED_ORDER = 2
 
 
 class Situation(StrEnum):

@@ -297,6 +297,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="multiplies the fault rate: 2 makes faults twice as frequent",
         ),
         Setting(
+            "packed_faults", "--packed-faults",
+            help="let the faults that leave a majority follow each other closely, each for about one failover "
+            "(default: in two of three seeds with random faults on real time)",
+        ),
+        Setting(
             "fault_length_s", "--fault-length", "TIME", limits=(0.001, 86_400),
             help="how long each fault lasts (default: drawn to fit the system; for an application, up to 34s)",
         ),

@@ -113,6 +113,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         is_shrunk: whether a shrinker has made it, so that a timeline shows the operations that remain.
         is_confined: whether a command has chosen `local` for it, so that its nodes must not change this machine.
         records_last_heals: whether the history has the heals of the faults that outlast a load which ends early.
+        slows_repeats: see `harness.addons.virtual.net.repeats`.
     """
 
     version: int
@@ -156,6 +157,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     rereads_keys: bool = False
     is_confined: bool = False
     records_last_heals: bool = False
+    slows_repeats: bool = False
 
 
 class Conventions(Protocol):
@@ -273,6 +275,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         stops_at_violation=has_real_servers,
         keeps_drawn_options=has_real_servers,
         records_last_heals=has_real_servers,
+        slows_repeats=has_real_servers,
         marks_final_reads=True,
     )
 
@@ -450,6 +453,7 @@ def _draw_faults(
         "damaged_nodes": config.damaged_nodes,
         "layout": layout_of(config, nodes),
         "length_ms": config.fault_length_s and config.fault_length_s * 1000,
+        "is_packed": config.packed_faults,
     }
     if (config.damaged_nodes or 0) > len(nodes):
         raise FaultError(

@@ -8,8 +8,10 @@ Rules
     3. A seed's background and options are dealt so that each soon meets each kind, and each other
        (`harness.definition.plan.pairs`). The opening seeds have no background. All that repeats after a *cycle* of
        seeds.
-    4. Each row that concerns the system either runs or has a reason why it is left out.
-    5. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
+    4. If the size of the cluster is open, one of the first three seeds of each pass has four nodes. Only an even number
+       shows a quorum of half the nodes.
+    5. Each row that concerns the system either runs or has a reason why it is left out.
+    6. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
 
 >>> from unittest.mock import patch
 >>> with patch("splitbrain.harness.definition.config.availability.why_unavailable", return_value=""):  # on any machine
@@ -23,7 +25,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.harness.definition.choices import Choices
@@ -137,7 +139,8 @@ def configure_seed(sweep: Sweep, seed: int, times: Mapping[str, Any] = {}) -> Ch
         option_values.propose(choices, option_places)
         storage.for_seed(row.focus, sweep, choices, seed)
     else:
-        replication.for_seed(background.under(row.focus), choices, seed)
+        focus = replace(row.focus, nodes=(4,)) if dealer.has_four_nodes(seed) else row.focus
+        replication.for_seed(background.under(focus), choices, seed)
         option_values.propose(choices, option_places)
     storage.propose_payloads(choices, row.focus.payload_bytes, seed)
     option_values.propose_for_nodes(choices, sweep.system, sweep.config, seed)
@@ -205,7 +208,7 @@ def kinds_by_option(sweep: Sweep) -> list[RunKind]:
 
 
 class _Dealer:
-    """Applies rules 1 to 3."""
+    """Applies rules 1 to 4."""
 
     def __init__(self, sweep: Sweep) -> None:
         def runnable(rows: Sequence[Row]) -> list[Row]:
@@ -243,6 +246,12 @@ class _Dealer:
         group = self._order[position]
         turn = passes * self._order.count(group) + self._order[:position].count(group)
         return self._rounds[group][turn % len(self._rounds[group])], turn
+
+    def has_four_nodes(self, seed: int) -> bool:
+        """Whether it is the second opening seed of its pass that follows a script, or the only one."""
+        opening = enumerate(self._order[:OPENING_SEEDS])
+        scripted = [position for position, group in opening if group in (Group.REPLICATION, Group.TIMEOUTS)]
+        return self._sweep.edition >= 2 and seed % len(self._order) in scripted[:2][-1:]
 
     def conditions(self, seed: int) -> tuple[Background, dict[str, int]]:
         """Return the background of a seed, and the place of each option's value in the adapter's list."""

@@ -219,8 +219,9 @@ BASIC_CHECKS = (
         focus=ReplicationFocus(
             failovers=0,
             seconds=lambda _choices, _seed: NO_FAULTS_S,
+            operations=400,  # a leader that leaks something with each write needs hundreds of them to stop
             via="nodes",
-            read_percents=(50,),
+            read_percents=(25,),
             ops_per_key=20,
         ),
     ),

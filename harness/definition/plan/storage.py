@@ -107,6 +107,7 @@ class StorageFocus:
         load: the index of a full run's load in `LOADS`; None keeps the configured one.
         bare_majorities: the setting of that name, if the sweep tests replication.
         has_maintenance: whether the adapter's harmless faults run. With failpoints, they replace the other faults.
+        packs_faults: whether a full run has `packed_faults`, if the system must serve through them.
     """
 
     failpoint: str = ""
@@ -118,6 +119,7 @@ class StorageFocus:
     load: int | None = None
     bare_majorities: bool = False
     has_maintenance: bool = False
+    packs_faults: bool = False
 
 
 #: Guarantee: a crash between any two system calls loses nothing. Each operation costs CPU time. Races and snapshots
@@ -188,10 +190,11 @@ _MAINTENANCE_ROUND = (
 #: A slow system has time for only two faults of each kind, so most seeds concentrate on one or two kinds. Restarting
 #: all nodes during a partition exposes what they had persisted, since no running node can supply it.
 _total_outages = partial(StorageFocus, faults=("partition", "kill-all"), has_maintenance=True)
-_delays = partial(StorageFocus, faults=("pause", "latency"))
-_kills = partial(StorageFocus, faults=("kill",), has_maintenance=True)
-_all_faults = StorageFocus
-#: Each of the five loads with each choice of faults.
+_delays = partial(StorageFocus, faults=("pause", "latency"), packs_faults=True)
+_kills = partial(StorageFocus, faults=("kill",), has_maintenance=True, packs_faults=True)
+_all_faults = partial(StorageFocus, packs_faults=True)
+#: Each of the five loads with each choice of faults. A third of the runs are not packed, since timeouts and stalls need
+#: long faults and calm stretches.
 TIMED_ROUND = (
     _all_faults(load=0),
     _total_outages(load=1, payload_bytes=LARGE_BYTES),
@@ -201,14 +204,14 @@ TIMED_ROUND = (
     _total_outages(load=0),
     _delays(load=1),
     _kills(load=2),
-    _all_faults(load=3, disk_fault=DISK_ERROR),
+    _all_faults(load=3, disk_fault=DISK_ERROR, packs_faults=False),
     _total_outages(load=4),
     _delays(load=0),
     _kills(load=1, payload_bytes=LARGE_BYTES),
     _all_faults(load=2, disk_fault=POWER_LOSS),
     _total_outages(load=3),
     _delays(load=4),
-    _kills(load=0),
+    _kills(load=0, packs_faults=False),
     _all_faults(load=1, payload_bytes=MEDIUM_BYTES, disk_fault=DISK_ERROR),
     _total_outages(load=2),
     _delays(load=3),
@@ -259,6 +262,8 @@ def for_seed(focus: StorageFocus, sweep: Sweep, choices: Choices, seed: int) -> 
     if not focus.failpoint:
         _propose_load(focus, choices, streams)
         _propose_faults(focus, choices, sweep)
+        if focus.packs_faults and sweep.may_pack_faults():
+            choices.propose(choices.by_kind, packed_faults=True)
         if focus.has_maintenance:
             add_harmless_faults(choices, sweep)
     elif not sweep.why_no_failpoints():

@@ -90,6 +90,16 @@ class Sweep:
             and replication.serves_with_majority(self.system, config)
         )
 
+    def may_pack_faults(self) -> bool:
+        """Whether the system must serve without a minority, its times are known, and the user has set no pace."""
+        return (
+            self.edition >= 2
+            and self.config.failover_s is not None
+            and not self.why_chosen("fault_interval_s", "fault_intensity", *_SWITCHES)
+            and self.is_replicated()
+            and replication.serves_with_majority(self.system, self.config)
+        )
+
     def follows_syncs(self) -> bool:
         """Whether a majority must sync each write, and the sweep can see that and cut the power if it does not."""
         is_durable = POWER_LOSS in self.system.survives and resolve(self.config).keeps_writes

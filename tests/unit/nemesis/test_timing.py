@@ -15,7 +15,7 @@ DEFAULT = ("partition", "kill", "pause")
 SLOW = Timing(failover_ms=10_000, restart_ms=8_000)
 
 
-def plan(kinds, duration_ms, seed, timing=SLOW):
+def plan(kinds, duration_ms, seed, timing=SLOW, *, is_packed=False):
     interval_ms = timing.slot_ms * len(kinds)
     return draw(
         kinds,
@@ -24,6 +24,7 @@ def plan(kinds, duration_ms, seed, timing=SLOW):
         lambda name: Random(f"{seed}/{name}"),
         interval_ms=interval_ms,
         timing=timing,
+        is_packed=is_packed,
     )
 
 
@@ -82,3 +83,34 @@ def test_after_two_kills_of_all_nodes_two_different_majorities_serve_clients():
         assert abs(first_late.stop_ms - second.stop_ms) <= 1
         assert second.start_ms - first.stop_ms > SLOW.restart_ms + SLOW.failover_ms
         assert second_late.stop_ms - second.stop_ms > SLOW.restart_ms + SLOW.failover_ms
+
+
+def test_a_packed_run_has_three_times_the_faults():
+    kinds = ("partition", "partition-leader", "latency")
+    calm, packed = (plan(kinds, 6_000_000, 1, is_packed=is_packed) for is_packed in (False, True))
+    check_plan(packed, NODES)
+    assert len(packed) > 3 * len(calm)
+
+
+def test_packed_faults_take_turns_and_a_lost_majority_gets_time_to_recover():
+    events = plan(DEFAULT, 6_000_000, 1, is_packed=True)
+    gaps_ms = {"minority": [], "killed minority": [], "majority": []}
+    for event, following in pairwise(events):
+        assert event.stop_ms - event.start_ms >= SLOW.failover_ms - 1
+        hit = (
+            "majority"
+            if len(event.fault.nodes) > 2
+            else "killed minority"
+            if event.kind == "kill"
+            else "minority"
+        )
+        gaps_ms[hit].append(following.start_ms - event.stop_ms)
+
+    assert 0 <= min(gaps_ms["minority"]) <= max(gaps_ms["minority"]) < SLOW.failover_ms
+    assert min(gaps_ms["killed minority"]) >= SLOW.restart_ms
+    assert min(gaps_ms["majority"]) > 2 * SLOW.recovery_ms
+
+
+@pytest.mark.parametrize("name", ["kill-all", "power-loss", "succession", "mix(kill,pause)"])
+def test_other_kinds_keep_their_pace_in_a_packed_run(name):
+    assert plan((name,), 600_000, 1, is_packed=True) == plan((name,), 600_000, 1)

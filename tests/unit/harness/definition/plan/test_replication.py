@@ -502,3 +502,40 @@ def test_an_application_gets_seeds_of_single_requests_unless_its_sweep_began_wit
 
     assert kinds(header) == ["full-runs", "single-requests", "crashes"]
     assert kinds(msgspec.convert(earlier, Header)) == ["full-runs", "crashes", "full-runs"]
+
+
+@pytest.mark.parametrize("cluster", ["virtual", "local"])
+@pytest.mark.parametrize("lines", [(), (LEADS,), (LEADS, *CHANGES)])
+def test_one_of_the_first_three_seeds_has_four_nodes(sweep_of, lines, cluster):
+    sweep = sweep_of(*lines, cluster=cluster)
+    assert 4 in [sweep.config_of(seed).nodes for seed in range(3)]
+
+
+def test_a_given_size_and_an_earlier_sweep_get_no_seed_with_four_nodes(sweep_of):
+    for sweep in (sweep_of(LEADS, nodes=5), msgspec.structs.replace(sweep_of(LEADS), seed_order=1)):
+        assert 4 not in [sweep.config_of(seed).nodes for seed in range(30)]
+
+
+@pytest.mark.parametrize(
+    ("lines", "settings", "packed"),
+    [
+        ((LEADS,), {}, 13),
+        ((), {}, 13),
+        ((LEADS,), {"nodes": 1}, 0),
+        ((LEADS, "failover_s = 0"), {}, 0),
+        ((LEADS, "serves_with_majority = False"), {}, 0),
+        ((LEADS,), {"fault_interval_s": 20}, 0),
+        ((LEADS,), {"packed_faults": False}, 0),
+        ((LEADS,), {"cluster": "virtual"}, 0),
+    ],
+)
+def test_two_thirds_of_the_seeds_on_real_time_pack_the_faults_of_a_majority(
+    sweep_of, lines, settings, packed
+):
+    sweep = sweep_of(*lines, **{"cluster": "local", "faults": ["pause"]} | settings)
+    assert sum(sweep.config_of(seed).packed_faults for seed in range(20)) == packed
+
+
+def test_the_check_without_faults_gives_one_leader_hundreds_of_updates(sweep_of):
+    plan = sweep_of(LEADS).for_basic_check("no-faults", 0).plan(0)
+    assert sum(op.f != "read" for op in plan.ops) > 250
