@@ -38,6 +38,14 @@ CLIENT = """
     def write(self, db, key, value):
         db.ask("PUT", f"/kv/{key}", value)
 """
+POSTGRES = """#!/bin/sh
+PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
+FORGETS=false
+test -d db || { initdb -U test db && echo "host all all all trust" > db/pg_hba.conf; } || exit
+test -e made || { echo "CREATE DATABASE test" | postgres --single -D db postgres && touch made; } || exit
+$FORGETS && echo "TRUNCATE kv" | postgres --single -D db test
+exec postgres -D db -h '*' -k ''
+"""
 
 
 def edit(file, old, new):
@@ -60,6 +68,10 @@ def database(cli, folder, protocol):
     if protocol == "redis":
         script = "#!/bin/sh\nexec redis-server --protected-mode no --appendfsync always --appendonly yes\n"
         return program(folder, "kv-server", script), ("appendonly yes", "appendonly no")
+    if protocol == "sql":
+        settings = '    user = "nobody"\n    remove_if_empty = ("db/postmaster.pid",)\n'
+        edit(folder / "kv.py", r"(?=    port = )", settings)
+        return program(folder, "kv-server", POSTGRES), ("FORGETS=false", "FORGETS=true")
     if not protocol:
         edit(folder / "kv.py", r'f"--name={node.name}", ', "")
         edit(folder / "kv.py", r"\n    def connect.*", CLIENT)
@@ -94,11 +106,11 @@ def application(cli, folder, keys):
     ("write", "variant"),
     [
         (library, ""),
-        *((database, protocol) for protocol in ("", "http", "redis", "command")),
+        *((database, protocol) for protocol in ("", "http", "redis", "sql", "command")),
         (application, {}),
         (application, {"sysctls": {"net.core.somaxconn": "99"}}),
     ],
-    ids=["embedded", "plain", "http", "redis", "command", "virtual", "compose"],
+    ids=["embedded", "plain", "http", "redis", "sql", "command", "virtual", "compose"],
 )
 def test_a_first_night_a_red_night_and_a_green_one(cli, tmp_path, monkeypatch, request, write, variant):
     if write is application:
