@@ -187,9 +187,14 @@ def encode(document: Mapping[str, Any]) -> str:
 
 
 def error_tail(output: str) -> str:
-    """Return the last lines of a tool's error output as one short line, with secrets masked."""
+    """Return the starts of the last lines of a tool's error output as one line, with secrets masked.
+
+    >>> error_tail("The file is invalid because:\\n'name' is unknown\\n" + "Advice. " * 99 + "\\nMore.")[:54]
+    "The file is invalid because: 'name' is unknown Advice."
+    """
     lines = [line.strip() for line in mask(output).splitlines() if line.strip()]
-    return " ".join(lines[-3:])[-300:] or "no error message"
+    # Compose 1 follows the cause with two long lines of advice.
+    return " ".join(line[:200] for line in lines[-4:]) or "no error message"
 
 
 def _host_prefix() -> str:

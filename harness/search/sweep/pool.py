@@ -38,6 +38,7 @@ from typing import Any, Generic, NamedTuple, TypeVar, cast
 from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, postponed
+from splitbrain.harness.process.waits import waiting
 
 JOBS_MAX = 10_000
 JOBS_HELP = (
@@ -138,9 +139,10 @@ class _Processes(ProcessPoolExecutor):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(worker.pid, STOP_SIGNAL)
         deadline_s = _now_s() + END_TIMEOUT_S
-        while workers and _now_s() < deadline_s:
-            for sentinel in connection.wait(list(workers), POLL_S):
-                del workers[cast("int", sentinel)]
+        with waiting("the runs to heal their faults and remove their nodes", END_TIMEOUT_S):
+            while workers and _now_s() < deadline_s:
+                for sentinel in connection.wait(list(workers), POLL_S):
+                    del workers[cast("int", sentinel)]
         for worker in workers.values():
             worker.kill()
 
