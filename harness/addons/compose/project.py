@@ -187,9 +187,9 @@ def encode(document: Mapping[str, Any]) -> str:
 
 
 def error_tail(output: str) -> str:
-    """Return the starts of the last lines of a tool's error output as one line, with secrets masked.
+    r"""Return the starts of the last lines of a tool's error output as one line, with secrets masked.
 
-    >>> error_tail("The file is invalid because:\\n'name' is unknown\\n" + "Advice. " * 99 + "\\nMore.")[:54]
+    >>> error_tail("The file is invalid because:\n'name' is unknown\n" + "Advice. " * 99 + "\nMore.")[:54]
     "The file is invalid because: 'name' is unknown Advice."
     """
     lines = [line.strip() for line in mask(output).splitlines() if line.strip()]

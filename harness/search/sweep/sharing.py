@@ -239,8 +239,8 @@ class Sharing:
         if width != self._widths.get(_system(config)):
             self._say(
                 f"{short(config.system)} on {config.cluster}: {counted(width, 'run')} at a time, since during one "
-                f"the machine used {cores:.2f} of {machine_load.cores():g} cores and {math.ceil(used_bytes / 1e6)} MB more; "
-                "--jobs sets the number"
+                f"the machine used {cores:.2f} of {machine_load.cores():g} cores, "
+                f"and {math.ceil(used_bytes / 1e6)} MB more; --jobs sets the number"
             )
         return width
 
