@@ -1,9 +1,10 @@
-"""Measures the gain of runs on Docker that share the machine. Run it on an idle one.
+"""Compares runs on Docker with those of another installation. Run it on an idle machine.
 
-    python benchmarks/nightly_docker.py FOLDER --baseline OTHER/bin/splitbrain [--budget 5m] [raft] [etcd] [confirm]
+    python benchmarks/nightly_docker.py FOLDER --baseline OTHER/bin/python [--budget 5m] [raft] [etcd] [bugs] [confirm]
 
-`raft` and `etcd` count the operations of a nightly run. `confirm` saves the store's stale read, removes the bug, and
-times the proof of that fix. Each is made by the other installation, and then by this one.
+`raft` and `etcd` count the faults of a nightly run whose effect a probe has proved. `bugs` counts the failing ones of
+eight seeds, for three injected bugs behind an ordinary adapter. `confirm` saves the store's stale read, removes the
+bug, and times the proof of that fix. Each is made by the other installation, and then by this one.
 """
 
 import argparse
@@ -12,10 +13,26 @@ import shutil
 import subprocess
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 
 FAULTS = 'cluster = "docker"\nfaults = ["partition", "partition-leader", "latency"]\n'
 SUITES = {"raft": f"[suites.raft]\n{FAULTS}", "etcd": f'[suites.etcd]\nsystem = "etcd"\nnodes = 3\n{FAULTS}'}
+BUGS = ("stale-read", "definite-error-for-maybe", "stale-suffix-retained")
+BUG_SUITE = f"{FAULTS}nodes = 3\ntime_limit_s = 10\nrate_hz = 100\nbasic_checks = false\n"
+#: The command `splitbrain`. It also lists the proved faults, since a night keeps no run that has passed.
+MAIN = """
+import runpy
+from splitbrain.harness.search.subjects import cluster
+
+def listed(execution, task, result_of=cluster._result_of_task):
+    with open("proved.txt", "a") as file:
+        file.writelines(f"{fault.kind}\\n" for fault in execution.results.fault_events if fault.proof == "proved")
+    return result_of(execution, task)
+
+cluster._result_of_task = listed
+runpy.run_module("splitbrain", run_name="__main__")
+"""
 
 
 def timed(command, project, *words):
@@ -31,15 +48,31 @@ def timed(command, project, *words):
 
 
 def nightly(command, project, system, args):
-    """Return the number of operations."""
+    """Return the number of proved faults."""
     project.mkdir()
     (project / "splitbrain.toml").write_text(SUITES[system])
     result, seconds = timed(command, project, "nightly", "--seed", args.seed, "--budget", args.budget)
     (suite,) = result["suites"]
+    proved = Counter((project / "proved.txt").read_text().split())
     print(
         f"{project.name}: {result['valid']}, {suite['runs']} seeds, {suite['ops']} operations, {seconds:.0f} s"
     )
-    return suite["ops"]
+    print(f"  {proved.total()} of {suite['faults']} faults proved: {dict(proved)}")
+    return proved.total()
+
+
+def failing_seeds(command, project):
+    """Return the number of failing seeds, of all bugs together."""
+    project.mkdir()
+    (project / "splitbrain.toml").write_text(BUG_SUITE)
+    shutil.copy(Path(__file__).with_name("sample") / "adapter.py", project)
+    total = 0
+    for bug in BUGS:
+        options = f"--config splitbrain.toml --system adapter.py:Store --system-option bug={bug} --seeds 0:8 --jobs 3"
+        result, seconds = timed(command, project, "sweep", *options.split())
+        print(f"{project.name}: {bug} fails {result['invalid']} of 8 seeds, {seconds:.0f} s")
+        total += result["invalid"]
+    return total
 
 
 def save_stale_read(command, project, args):
@@ -61,24 +94,27 @@ def confirm(command, project, saved):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("folder", type=Path, help="a new folder for the projects")
-    parser.add_argument("cases", nargs="*", default=[*SUITES, "confirm"])
+    parser.add_argument("cases", nargs="*", default=[*SUITES, "bugs", "confirm"])
     parser.add_argument("--baseline", type=lambda text: Path(text).absolute(), required=True)
     parser.add_argument("--budget", default="5m")
     parser.add_argument("--seed", default="1")
     args = parser.parse_intermixed_args()
     sys.stdout.reconfigure(line_buffering=True)
     args.folder.mkdir(parents=True)
-    commands = {"baseline": [args.baseline], "this": [sys.executable, "-m", "splitbrain"]}
+    commands = {"baseline": [args.baseline, "-c", MAIN], "this": [sys.executable, "-c", MAIN]}
     for case in args.cases:
         if case == "confirm":
             save_stale_read(commands["baseline"], saved := args.folder / "saved", args)
-        before, after = (
-            confirm(command, args.folder / f"{case}-{name}", saved)
-            if case == "confirm"
-            else nightly(command, args.folder / f"{case}-{name}", case, args)
-            for name, command in commands.items()
-        )
-        print(f"{case}: {after / before:.2f} times as fast")
+        figures = []
+        for name, command in commands.items():
+            project = args.folder / f"{case}-{name}"
+            if case == "confirm":
+                figures.append(confirm(command, project, saved))
+            elif case == "bugs":
+                figures.append(failing_seeds(command, project))
+            else:
+                figures.append(nightly(command, project, case, args))
+        print(f"{case}: {figures[1] / figures[0]:.2f} times the baseline")
 
 
 if __name__ == "__main__":
