@@ -11,6 +11,7 @@ from splitbrain.harness import parts
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.definition import drivers
 from splitbrain.harness.definition.config import availability
+from splitbrain.harness.definition.drivers.raft.contracts import CONTRACTS
 from splitbrain.harness.errors import SetupError
 
 RAFT_SUMMARY = "The built-in Raft key-value store; the only system that also runs in the simulator."
@@ -49,8 +50,10 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _entry(name: str) -> _Entry:
-    summary = RAFT_SUMMARY if name == drivers.RAFT else parts.load("built-in adapters").summary(name)
+    if name == drivers.RAFT:
+        return _Entry(name, RAFT_SUMMARY, list(CONTRACTS), "")
+    adapters = parts.load("built-in adapters")
     try:
-        return _Entry(name, summary, list(drivers.by_name(name).contracts), "")
+        return _Entry(name, adapters.summary(name), adapters.workloads(name), "")
     except SetupError as error:
-        return _Entry(name, summary, [], str(error))
+        return _Entry(name, adapters.summary(name), [], str(error))
