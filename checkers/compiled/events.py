@@ -55,6 +55,11 @@ NO_WORD, MISMATCH, OTHER_ERROR = 0, 1, 2
 STEP_READ, STEP_WRITE, STEP_APPEND, EMPTY_TEXT = 0, 1, 2, 10
 
 
+def _fits_column(value: Any) -> bool:
+    """Whether a value is an integer of 64 bits, whose negation is one too."""
+    return type(value) is int and not abs(value) >> 63
+
+
 class TextTable:
     """An interning table of byte strings. Text n is ``data[starts[n]:starts[n + 1]]``."""
 
@@ -226,16 +231,16 @@ class EventTable:
 
     def encode(self, op: Any) -> bool:
         """Append the fields of an `Op` that the checks use; return False if one does not fit its column."""
-        if type(op.index) is not int or type(op.time_ns) is not int or op.type not in self._types:
+        if not (_fits_column(op.index) and _fits_column(op.time_ns)):
             return False
-        if type(op.f) is not str or (abs(op.index) | abs(op.time_ns)) >> 63:
+        if type(op.f) is not str or op.type not in self._types:
             return False
         label = ENCODED | self._types.index(op.type)
         if type(op.process) is not int:
             self.add(op.index, op.time_ns, 0, label | NOTE, NIL, NIL)
             return True
         word = self._word(op.f)
-        if word < 0 or abs(op.process) >> 63:
+        if word < 0 or not _fits_column(op.process):
             return False
         label |= word << F_SHIFT
         if op.error is not None:
@@ -245,23 +250,30 @@ class EventTable:
 
     def encode_whole(self, op: Any) -> bool:
         """Append all fields of a client's `Op`, so that `decode` restores it; return False if one does not fit."""
-        if type(op.index) is not int or type(op.time_ns) is not int or type(op.process) is not int:
+        index: Any = op.index
+        time: Any = op.time_ns
+        process: Any = op.process
+        revision: Any = op.revision
+        if not (_fits_column(index) and _fits_column(time) and _fits_column(process)):
             return False
-        if op.type not in self._types or (abs(op.index) | abs(op.time_ns) | abs(op.process)) >> 63:
-            return False
+        label = 0
+        event_type: Any = op.type
+        while label <= INFO and self._types[label] != event_type:
+            label += 1
         f, error, node = self._word(op.f), self._word(op.error), self._word(op.node)
-        key, value = self.code(op.key, 0), self.code(op.value, 0)
-        if f <= NO_WORD or error < 0 or node < 0 or not (self._is_whole(key) and self._is_whole(value)):
+        if label > INFO or f <= NO_WORD or error < 0 or node < 0:
             return False
-        label = self._types.index(op.type)
+        key, value = self.code(op.key, 0), self.code(op.value, 0)
+        if not (self._is_whole(key) and self._is_whole(value)):
+            return False
         label |= (f << F_SHIFT) | (error << ERROR_SHIFT) | (node << NODE_SHIFT) | (FINAL if op.final else 0)
-        if op.revision is not None:
-            if type(op.revision) is not int or abs(op.revision) >> 63:
+        if revision is not None:
+            if not _fits_column(revision):
                 return False
             label |= HAS_REVISION
             self.revision.reserve(self.label.size + 1)
-            self.revision.items[self.label.size] = op.revision
-        self.add(op.index, op.time_ns, op.process, label, key, value)
+            self.revision.items[self.label.size] = revision
+        self.add(index, time, process, label, key, value)
         return True
 
     def _word(self, text: Any) -> int:
@@ -270,9 +282,11 @@ class EventTable:
             return NO_WORD
         if type(text) is not str:
             return -1
-        if text not in self._word_numbers:
-            self._word_numbers[text] = self.words.number_of(text)
-        number = self._word_numbers[text]
+        try:
+            number = self._word_numbers[text]
+        except KeyError:
+            number = self.words.number_of(text)
+            self._word_numbers[text] = number
         return -1 if number > WORD_MASK or number in (NO_WORD, OTHER_ERROR) else number
 
     def _is_whole(self, code: int) -> bool:
@@ -424,6 +438,16 @@ class EventTable:
                 elements.append(self.frozen_value(self.element(code, n), freeze))
             return tuple(elements)
         return self.decode_value(code) if code & 3 != 0 or code == NIL else freeze(self.decode_value(code))
+
+    def holds(self, code: int, one: int, other: int) -> bool:
+        """Whether a value is one of two scalars, or has one at any depth. All three are given as codes."""
+        if code & 3 == 0 and code >= FIRST_MAP:
+            code = self._map_entries.items[(code - FIRST_MAP) >> 2]
+            code = max(code, -code)
+        for n in range(self.length(code)):
+            if self.holds(self.element(code, n), one, other):
+                return True
+        return code in (one, other)
 
     def decode(self, place: int, make_op: Any) -> Any:
         """Return an event that is not `ENCODED` as an `Op`."""

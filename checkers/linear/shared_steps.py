@@ -5,7 +5,8 @@ steps (`checkers.compiled.step_table`), which `checkers.compiled.straight_search
 is left to `checkers.linear.check`, and so is the whole history if anything is unusual.
 
 Safeguards
-    1. Each step in the table was made by `UserModel.step`, with all its validation.
+    1. Each step in the table was validated by `UserModel.step` or `UserModel.plain_stepper`. Nothing is refuted here,
+       so an invalid verdict rests on `UserModel.step` alone.
     2. Each order is verified against real time and the table.
     3. The beginnings of some orders are replayed on the model with their own operations, which tests the table.
     4. A model whose hidden state has changed meanwhile proves nothing here, so that all its steps are replayed.
@@ -14,18 +15,17 @@ Safeguards
 from __future__ import annotations
 
 from array import array
-from collections.abc import Hashable
 from typing import NamedTuple
 
 from splitbrain.checkers.compiled import IS_COMPILED
-from splitbrain.checkers.compiled.arrays import Column, group_order, group_starts, take
+from splitbrain.checkers.compiled.arrays import Column, full, group_order, group_starts, take
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.compiled.step_table import StepTable
 from splitbrain.checkers.compiled.straight_search import StraightSearch
 from splitbrain.checkers.history import History, Operation, is_mismatch
 from splitbrain.checkers.history.events import PART_FROM, Events, pairs_of, part_of
 from splitbrain.checkers.history.values import freeze
-from splitbrain.checkers.linear.problem import ILLEGAL, Meter, straight_steps_max
+from splitbrain.checkers.linear.problem import Meter, straight_steps_max
 from splitbrain.checkers.linear.witness import WitnessError
 from splitbrain.checkers.models import by_key, details_of, effect_of, uses_mismatch
 from splitbrain.checkers.models.effects import Effect, Inconsistent
@@ -65,23 +65,20 @@ def prove(history: History, model: UserModel, meter: Meter) -> Proved | None:
 class _Prover:
     def __init__(self, history: History, model: UserModel, pairs: Pairs) -> None:
         self._history, self._model, self._pairs = history, model, pairs
-        self._table = StepTable(pairs.table, self._ask)
-        self._samples: list[Operation] = []  # by kind
-        self._states: list[Hashable] = []
-        self._numbers: dict[Hashable, int] = {}
-        self._text_steps: set[tuple[int, int]] = (
-            set()
-        )  # the kinds and states after which a step gave a text or None
+        self._table = StepTable(pairs, history.timed, model, Operation, Inconsistent, freeze)
 
     def run(self, meter: Meter) -> Proved | None:
         model, table = self._model, self._table
         keeps_failure = self._is_mismatch if uses_mismatch(model) else None
-        if not table.fill(self._pairs, keeps_failure, by_key(model), "key" in details_of(model)):
+        if not table.fill(keeps_failure, by_key(model), "key" in details_of(model)):
             return None
-        self._samples = list(map(self._operation, table.sample.column()))
-        if any(misfit(model, sample) is not None for sample in self._samples):
-            return None
-        is_pure = array("q", [effect_of(model, sample) is Effect.PURE for sample in self._samples])
+        is_pure = full(table.sample.size, 0)
+        # Unique values give nearly each operation its own kind, so decode them only if the model has a use for them.
+        if uses_mismatch(model) or any(getattr(model, name, None) for name in ("misfit", "effect")):
+            for number, sample in enumerate(map(self._operation, table.sample.column())):
+                if misfit(model, sample) is not None:
+                    return None
+                is_pure[number] = effect_of(model, sample) is Effect.PURE
         call, ret, kind, key = (column.column() for column in (table.call, table.ret, table.kind, table.key))
         key_count = table.keys.second.size
         starts = group_starts(key, key_count)
@@ -92,12 +89,13 @@ class _Prover:
         for number in range(key_count):
             rows = rows_by_key[starts[number] : starts[number + 1]]
             if number == 0 or table.step_count() > _STEPS_MAX:
-                self._start_table()
+                table.start(model.initial())
             steps_max = min(straight_steps_max(len(rows)), meter.left, meter.held_max)
             if failures > max(_FAILURES_MAX, number - failures):
                 steps_max = 0
             search = StraightSearch(take(call, rows), take(ret, rows), take(kind, rows), is_pure, table.next)
             is_found = search.run(steps_max, meter.is_late)
+            model.notice_details()
             meter.count(search.configurations)
             is_replayed = number % (1 + key_count // _REPLAYED_KEYS) == 0
             if not is_found:
@@ -119,23 +117,6 @@ class _Prover:
         )
         return operation
 
-    def _start_table(self) -> None:
-        self._table.forget_steps()
-        self._states = [self._model.initial()]
-        self._numbers = {self._states[0]: 0}
-        self._text_steps.clear()
-
-    def _ask(self, kind: int, state: int) -> int:
-        after = self._model.step(self._states[state], self._samples[kind])
-        if isinstance(after, Inconsistent):
-            return ILLEGAL
-        number = self._numbers.setdefault(after, len(self._states))
-        if number == len(self._states):
-            self._states.append(after)
-        if number != state and (after is None or isinstance(after, str)):
-            self._text_steps.add((kind, state))
-        return number
-
     def _verify(self, rows: Column, order: Column, *, is_replayed: bool) -> bool:
         """Apply the safeguards 2 and 3 to an order of positions in `rows`, and return whether the model agrees.
 
@@ -143,19 +124,20 @@ class _Prover:
             WitnessError: the search has found a wrong order.
             ModelError: the model has returned its error message as if it were a state.
         """
-        states = self._table.states_along(rows, order)
-        if not states:
+        table = self._table
+        numbers = table.states_along(rows, order)
+        if not numbers:
             raise WitnessError("the order of a key contradicts real time, or the steps of its model")
-        ordered_rows = take(rows, order)
-        if self._text_steps:
-            steps = zip(take(self._table.kind.column(), ordered_rows), states, strict=False)
-            for kind, state in sorted(self._text_steps.intersection(steps)):
-                self._text_steps.remove((kind, state))
-                after = self._states[self._table.next(kind, state)]
-                self._model.check_string_state(self._states[state], self._samples[kind], after)
+        states, ordered_rows = table.states, take(rows, order)
+        if table.text_steps:
+            steps = zip(take(table.kind.column(), ordered_rows), numbers, strict=False)
+            for kind, number in sorted(table.text_steps.intersection(steps)):
+                table.text_steps.remove((kind, number))
+                sample = self._operation(table.sample.column()[kind])
+                self._model.check_string_state(states[number], sample, states[table.next(kind, number)])
         if is_replayed:
             for position, row in enumerate(ordered_rows[:_REPLAYED_OPERATIONS]):
-                after = self._model.step(self._states[states[position]], self._operation(row))
-                if isinstance(after, Inconsistent) or after != self._states[states[position + 1]]:
+                after = self._model.step(states[numbers[position]], self._operation(row))
+                if isinstance(after, Inconsistent) or after != states[numbers[position + 1]]:
                     return False
         return True

@@ -87,6 +87,11 @@ class NativeBooleans:
         self._early_states = 0
         self._positions = Positions()
 
+    @property
+    def uses_fallback(self) -> bool:
+        """Whether `BooleanAdapter` takes every step."""
+        return self._fallback is not None
+
     def step(self, state: State, operation: Operation) -> State:
         """Call the step with native booleans, and test no rule.
 

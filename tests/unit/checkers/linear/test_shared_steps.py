@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import random
+from dataclasses import dataclass
 
 import pytest
 
-from splitbrain import Effect, Inconsistent, check
+from splitbrain import AnyOf, Effect, Inconsistent, check
 from splitbrain.checkers import parse_history
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.linear import shared_steps
@@ -140,6 +141,118 @@ def test_a_message_is_not_taken_for_a_state(tmp_path):
     last = {"process": 9_999, "f": "read", "key": "k0"}
     events += [last | {"type": "invoke"}, last | {"type": "ok", "value": 9}]
     assert outcome(saved(tmp_path, events), WithMessage())[0] == "unknown"
+
+
+# -- the short path, which starts after 500 steps of each name ---------------------------------------------------------
+
+#: The steps on this value are neither among the first ones, nor repeated as a sample, nor replayed.
+LATE = 1_500
+
+
+def counted_up(tmp_path, wrong_read=None):
+    """Save a sequential history that writes and reads 800, 801, ... If given, `wrong_read` is read for `LATE`."""
+    events = []
+    for value in range(LATE - 700, LATE + 100):
+        result = wrong_read if value == LATE and wrong_read is not None else value
+        for f, argument, returned in (("write", value, value), ("read", None, result)):
+            both = {"process": 0, "f": f, "key": "k"}
+            events += [both | {"type": "invoke", "value": argument}, both | {"type": "ok", "value": returned}]
+    return saved(tmp_path, events)
+
+
+def late_step(late):
+    """Return a `Cell` whose step for the read of `LATE` is this function."""
+
+    class Late(Cell):
+        def step(self, state, operation):
+            if operation.f == "read" and state == LATE:
+                return late(state, operation)
+            return super().step(state, operation)
+
+    return Late()
+
+
+@pytest.mark.parametrize(
+    ("late", "message"),
+    [
+        (
+            lambda _state, _operation: 1 // 0,
+            "failed at read (index 2802) in the state 1500 with ZeroDivisionError",
+        ),
+        (lambda _state, _operation: False, "returned False at read (index 2802)"),
+        (lambda state, _operation: (False, state), "returned (False, 1500) at read (index 2802)"),
+        (lambda _state, _operation: Inconsistent, "returned the class Inconsistent at read (index 2802)"),
+        (lambda state, _operation: (state, [], 0), "which is not hashable"),
+    ],
+)
+def test_a_late_mistake_is_never_a_pass(tmp_path, late, message):
+    verdict = check(counted_up(tmp_path, wrong_read=7), late_step(late))
+    assert verdict.valid == "unknown"
+    assert message in verdict.cause
+
+
+@dataclass(unsafe_hash=True)
+class Box:
+    value: int
+
+
+class Boxed(Cell):
+    """It accepts a wrong read of `LATE`, by overwriting the state."""
+
+    def initial(self):
+        return Box(0)
+
+    def step(self, state, operation):
+        if operation.f == "write":
+            return Box(operation.argument)
+        if state.value == LATE:
+            state.value = operation.result
+        return state if operation.result == state.value else Inconsistent("another value")
+
+
+def test_a_late_mutation_is_never_a_pass(tmp_path):
+    assert check(counted_up(tmp_path), Boxed()).valid == "valid"
+    verdict = check(counted_up(tmp_path, wrong_read=7), Boxed())
+    assert verdict.valid == "unknown"
+    assert "mutated the state at read (index 2802)" in verdict.cause
+
+
+def test_a_model_that_turns_random_late_is_never_a_pass(tmp_path):
+    rng = random.Random(1)
+
+    class Random(Cell):
+        def step(self, state, operation):
+            if operation.f == "write":
+                return operation.argument
+            return state if state < LATE else rng.random()
+
+    verdict = check(counted_up(tmp_path, wrong_read=7), Random())
+    assert verdict.valid == "unknown"
+    assert "is not pure" in verdict.cause
+
+
+def test_a_late_read_of_the_process_restarts_the_check(tmp_path):
+    """Two processes read `LATE` at the very end, and only the first may."""
+    events = list(map(json.loads, counted_up(tmp_path).read_text().splitlines()))[:2804]
+    events += [event | {"process": 1} for event in events[-2:]]
+    model = late_step(lambda state, operation: Inconsistent("not its turn") if operation.process else state)
+    assert check(saved(tmp_path, events), model).valid == "invalid"
+
+
+@pytest.mark.parametrize(("wrong_read", "expected"), [(None, "valid"), (7, "invalid")])
+def test_late_nondeterminism_restarts_the_check(tmp_path, wrong_read, expected):
+    model = late_step(lambda state, operation: AnyOf([state, 0] if operation.result == state else []))
+    assert check(counted_up(tmp_path, wrong_read), model).valid == expected
+
+
+@pytest.mark.parametrize(
+    ("written", "read"), [(True, 1), (0, False), ([1], [True]), ({"a": False}, {"a": 0})]
+)
+def test_a_late_boolean_is_no_number(tmp_path, written, read):
+    events = list(map(json.loads, counted_up(tmp_path).read_text().splitlines()))
+    events[2800]["value"] = events[2801]["value"] = written
+    events[2803]["value"] = read
+    assert check(saved(tmp_path, events), Cell()).valid == "invalid"
 
 
 @pytest.mark.parametrize("reads", ["key", "store"])
