@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Callable, Sequence
+from array import array
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain, islice, repeat
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
@@ -31,11 +33,12 @@ class RawRecords(NamedTuple):
     """The records of one file.
 
     Attributes:
-        where: names the line of a record.
+        records: may be read only once. Reading raises `HistoryError` at a malformed row of a table.
+        where: names the line of a record that has been read.
         truncation: a note if the end of the file is missing, else "".
     """
 
-    records: Sequence[Any]
+    records: Iterable[Any]
     where: Where
     truncation: str = ""
 
@@ -109,25 +112,31 @@ def _split_edn(data: bytes, name: str) -> RawRecords:
 def _split_table(data: bytes, name: str) -> RawRecords:
     text = text_of(data, name)
     separator = max(table.SEPARATORS, key=text.lstrip().partition("\n")[0].count)
-    rows = list(table.rows_of(io.StringIO(text, newline=""), separator, 0, name))
+    rows = table.rows_of(io.StringIO(text, newline=""), separator, 0, name)
     truncation = ""
-    if table.ends_in_cut_row(text, [row for _, row in rows]):
-        rows.pop()
-        truncation = f"{name}: the last row is truncated, so it was not checked"
-    header = rows[0][1] if rows else []
-    positions = []
-    if rows and table.lacks_header([row for _, row in rows[:_COMPARED_ROWS]]):
-        positions = table.names_by_position(len(header))
-    elif len(set(header)) == len(header):
-        rows = rows[1:]
-    else:
+    if not text.endswith("\n"):
+        all_rows = list(rows)
+        if table.ends_in_cut_row(text, [row for _, row in all_rows]):
+            all_rows.pop()
+            truncation = f"{name}: the last row is truncated, so it was not checked"
+        rows = iter(all_rows)
+    first_rows = list(islice(rows, _COMPARED_ROWS))
+    header = first_rows[0][1] if first_rows else []
+    lacks_header = bool(first_rows) and table.lacks_header([row for _, row in first_rows])
+    if not lacks_header and len(set(header)) < len(header):
         raise _malformed(name, f"the header names the column {max(header, key=header.count)!r} twice")
-    records, numbers = [], []
-    for number, row in rows:
-        if len(row) != len(header):
-            raise _malformed(name, f"row {number} does not have the {len(header)} cells of the header")
-        records.append(dict(zip(header, row, strict=True)) | dict(zip(positions, row, strict=False)))
-        numbers.append(number)
+    numbers = array("q")
+
+    def cells() -> Iterator[list[str]]:
+        for number, row in chain(first_rows if lacks_header else first_rows[1:], rows):
+            if len(row) != len(header):
+                raise _malformed(name, f"row {number} does not have the {len(header)} cells of the header")
+            numbers.append(number)
+            yield row + row if lacks_header else row
+
+    # A first row that looks like data may be a header after all, so each cell then has both names.
+    names = [*header, *table.names_by_position(len(header))] if lacks_header else header
+    records: Iterator[dict[str, str]] = map(dict, map(zip, repeat(names), cells()))
     return RawRecords(records, lambda position: f"row {numbers[position]}", truncation)
 
 

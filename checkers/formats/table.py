@@ -48,7 +48,7 @@ def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> It
     csv.field_size_limit(_CELL_BYTES_MAX)
     try:
         for line, row in enumerate(csv.reader(lines, delimiter=separator), 1):
-            if line > start and any(map(str.strip, row)):
+            if line > start and row and (row[0].strip() or any(map(str.strip, row))):
                 yield line, row
     except csv.Error as error:
         raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None

@@ -119,6 +119,15 @@ def in_columns(lines: Sequence[Op]) -> Sequence[Op]:
     return Events(table, encoded, list(lines))
 
 
+def only_in_columns(lines: Iterable[Op], count: int) -> Events | None:
+    """Like `in_columns`, but keep no `Op`; None unless all fit. No two invocations may share an index."""
+    if not IS_COMPILED or count < PART_FROM:
+        return None
+    table = EventTable()
+    table.expect(count)
+    return Events(table, {}) if all(map(table.encode_whole, lines)) else None
+
+
 def table_of(history: History) -> EventTable | None:
     """Return the columns of a history; None if an event does not fit them."""
     if isinstance(history.lines, Events):

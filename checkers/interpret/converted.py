@@ -9,14 +9,14 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from itertools import repeat
+from itertools import chain, repeat
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats.positions import Position
 from splitbrain.checkers.formats.raw_records import RawRecords
 from splitbrain.checkers.history import History, HistoryError, NoHistoryError, Op, collector_paused
-from splitbrain.checkers.history.events import in_columns
+from splitbrain.checkers.history.events import in_columns, only_in_columns
 from splitbrain.checkers.history.origin import Origin, StatementCells
 from splitbrain.checkers.interpret.keyed_values import PAIRS
 from splitbrain.checkers.interpret.meanings import with_stated_meanings
@@ -40,6 +40,7 @@ class _Items:
 
     Attributes:
         numbers_by_file: the numbers of each file's items.
+        has_events, has_operations: whether any item is an event, and whether any is a whole operation.
         note: counts the records.
     """
 
@@ -50,12 +51,16 @@ class _Items:
         self._record_numbers = array("q")
         record_count = used_count = 0
         for name, file in files.items():
-            fields, numbers = convert_records(function, file.records, partial(Position, name, file.where))
+            fields, numbers, count = convert_records(
+                function, file.records, partial(Position, name, file.where)
+            )
             self.numbers_by_file[name] = range(len(self.fields), len(self.fields) + len(fields))
             self.fields += fields
             self._record_numbers.fromlist(numbers)
-            record_count += len(file.records)
+            record_count += count
             used_count += len(set(numbers))
+        classes = set(map(type, self.fields))
+        self.has_events, self.has_operations = ConvertedEvent in classes, ConvertedOperation in classes
         self.note = (
             f"the converter read {counted(record_count, 'record')} in {counted(len(files), 'file')}, and skipped "
             f"{record_count - used_count}"
@@ -95,11 +100,10 @@ def converted_history(
     if not items.fields:
         problem = f"{source}: the converter returned no operation for any record; see docs/convert.md"
         raise HistoryError(truncations[0]) if truncations else NoHistoryError(problem)
-    is_timed = _uses_times(items.fields, source, order, is_joined=len(files) > 1)
+    is_timed = _uses_times(items, source, order, is_joined=len(files) > 1)
     lines = _events(items, _calls(items, is_timed=is_timed), is_timed=is_timed)
     clients = [fields.process for fields in items.fields]
     names_processes = None not in clients
-    has_whole_operations = any(type(fields) is not ConvertedEvent for fields in items.fields)
     items.fields.clear()  # `locate` keeps the rest
 
     def locate(index: int, _type: str) -> str:
@@ -121,21 +125,19 @@ def converted_history(
         history.client_fs(), history.ignored
     ):  # a client's process may change in a transaction
         cells = {(op.index, op.type == "invoke"): StatementCells(clients[op.index]) for op in lines}
-    history.origin = Origin(locator=locate, has_whole_operations=has_whole_operations, statement_cells=cells)
+    history.origin = Origin(locator=locate, has_whole_operations=items.has_operations, statement_cells=cells)
     return history
 
 
-def _uses_times(items: Sequence[Converted], source: str, order: str, *, is_joined: bool) -> bool:
+def _uses_times(items: _Items, source: str, order: str, *, is_joined: bool) -> bool:
     """Whether the times order the items, rather than their lines. A time of 0 on every event stands for none."""
-    event_times = [item.time for item in items if type(item) is ConvertedEvent]
-    has_operations = len(event_times) < len(items)
-    if order == "lines" and not has_operations:
+    if order == "lines" and not items.has_operations:
         return False
     if order not in {"auto", "time"}:
         raise HistoryError(
             f"{source}: --order {order} does not apply to what the converter returned; remove it"
         )
-    has_times = has_operations or any(event_times)
+    has_times = items.has_operations or any(map(attrgetter("time"), items.fields))
     if not has_times and (is_joined or order == "time"):
         raise HistoryError(
             f"{source}: the converter returned no times to order the events by; return a `time` with each, or give "
@@ -169,10 +171,14 @@ def _calls(items: _Items, *, is_timed: bool) -> _Calls:
     """Return the operations, each file's in the order of time."""
     all_numbers = range(len(items.fields))
     starts, ends = _times(items) if is_timed else (all_numbers, all_numbers)
-    times = list(zip(starts, ends, strict=True))
-    in_order = [sorted(numbers, key=times.__getitem__) for numbers in items.numbers_by_file.values()]
-    firsts, lasts = _paired(items, in_order)
-    calls = _Calls(firsts, lasts, list(map(starts.__getitem__, firsts)), list(map(ends.__getitem__, lasts)))
+    in_order = [sorted(numbers, key=ends.__getitem__) for numbers in items.numbers_by_file.values()]
+    for numbers in in_order:
+        numbers.sort(key=starts.__getitem__)  # stable, so equal starts stay in the order of their ends
+    if items.has_events:
+        firsts, lasts = _paired(items, in_order)
+    else:
+        firsts = lasts = list(chain.from_iterable(in_order))
+    calls = _Calls(firsts, lasts, [starts[first] for first in firsts], [ends[last] for last in lasts])
     return calls._replace(ends=list(_checked_ends(items, calls)))
 
 
@@ -238,7 +244,9 @@ def _checked_ends(items: _Items, calls: _Calls) -> Iterator[int | None]:
 
 def _events(items: _Items, calls: _Calls, *, is_timed: bool) -> Sequence[Op]:
     """Return the events in order. The index of each is the number of its item."""
-    firsts, lasts = (list(map(items.fields.__getitem__, numbers)) for numbers in (calls.firsts, calls.lasts))
+    first_numbers, last_numbers = calls.firsts, calls.lasts
+    firsts = [items.fields[number] for number in first_numbers]
+    lasts = [items.fields[number] for number in last_numbers] if items.has_events else firsts
     names = list(map(attrgetter("process"), firsts))
     clients = {name: client_of(name) for name in set(names)}
     events, times, processes = scheduled_events(
@@ -253,13 +261,13 @@ def _events(items: _Items, calls: _Calls, *, is_timed: bool) -> Sequence[Op]:
             final = first.final or last.final
             if event & 1:
                 yield Op(
-                    calls.lasts[call], time, processes[call], "info" if last.type == "invoke" else last.type,
+                    last_numbers[call], time, processes[call], "info" if last.type == "invoke" else last.type,
                     first.f, first.key, last.result, last.error or None, last.node, last.revision, final,
                 )  # fmt: skip
             else:
                 yield Op(
-                    calls.firsts[call], time, processes[call], "invoke",
+                    first_numbers[call], time, processes[call], "invoke",
                     first.f, first.key, first.value, None, first.node, None, final,
                 )  # fmt: skip
 
-    return in_columns(list(lines()))
+    return only_in_columns(lines(), len(events)) or in_columns(list(lines()))

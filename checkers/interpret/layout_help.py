@@ -97,7 +97,7 @@ def _records_of(data: bytes, name: str) -> tuple[str, list[Mapping[Any, Any]]]:
     # One JSON document over several lines may begin as JSON Lines do. A text of no known format is a table or a log.
     for file_format in [detected, "json"] if detected else ["csv", "text"]:
         with suppress(HistoryError):
-            records = split_records(Text(data, False), file_format, name).records[:_RECORDS_MAX]
+            records = list(split_records(Text(data, False), file_format, name).records)[:_RECORDS_MAX]
             if file_format == "text":
                 records = list(map(_words, records))
             elif file_format == "csv":

@@ -73,7 +73,8 @@ def scheduled_events(
 
     An event is encoded as twice its operation's position, plus 1 for a completion.
     """
-    known = [*calls, *(ret for ret in returns if ret is not None)]
+    known = [ret for ret in returns if ret is not None]
+    known += calls
     # The kernel gets indexes of the clients, and ranks of the times if those do not fit into 64 bits.
     times = sorted(set(known)) if min(known) <= -NO_RETURN or max(known) >= NO_RETURN else None
     if times is not None:
@@ -95,7 +96,7 @@ def scheduled_events(
 def index_clients(clients: Iterable[Hashable]) -> tuple[Column, list[Hashable]]:
     """Return the index of each client among the distinct ones, and those."""
     indexes: dict[Hashable, int] = {}
-    return array("q", (indexes.setdefault(client, len(indexes)) for client in clients)), list(indexes)
+    return array("q", [indexes.setdefault(client, len(indexes)) for client in clients]), list(indexes)
 
 
 def _assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]) -> list[int]:

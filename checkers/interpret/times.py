@@ -173,7 +173,7 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
     Raises:
         NoTimeError: one cannot be read.
     """
-    if isinstance(times, array) or all(type(time) is int for time in times):
+    if isinstance(times, array) or set(map(type, times)) <= {int}:
         return [time * unit for time in times] if unit else times
     values = list(map(as_number, times))
     for place, time in enumerate(values):

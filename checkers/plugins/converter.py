@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import math
 import traceback
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -78,15 +78,16 @@ def load_converter(given: str | Converter) -> Converter:
 
 
 def convert_records(
-    function: Converter, records: Sequence[Any], position: Callable[[int], Position]
-) -> tuple[list[Converted], list[int]]:
-    """Return the operations and events of clients, and for each the number of its record.
+    function: Converter, records: Iterable[Any], position: Callable[[int], Position]
+) -> tuple[list[Converted], list[int], int]:
+    """Return the operations and events of clients, for each the number of its record, and the count of records.
 
     Raises:
         HistoryError: the function raised an exception, or returned something else.
     """
     converted: list[Converted] = []
     numbers: list[int] = []
+    place = -1
     for place, record in enumerate(records):
         try:
             returned = function(record)
@@ -112,7 +113,7 @@ def convert_records(
                 f"{position(place)}: the converter raised {type(error).__name__}: {error}{_origin(error)} on the "
                 f"{type(record).__name__} {_shown(record)}; correct the function, or return None to skip such a record"
             ) from error
-    return converted, numbers
+    return converted, numbers, place + 1
 
 
 def _origin(error: BaseException) -> str:

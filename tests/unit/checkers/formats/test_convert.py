@@ -180,6 +180,20 @@ def test_a_wrong_result_names_its_line(returned, message):
         check(io.StringIO("first\nsecond\n"), convert={"second": returned}.get)
 
 
+@pytest.mark.parametrize("value", [7, "7", [7, None], 0.5, {"a": 7}, 2**70])
+def test_a_long_history_keeps_its_values(value):
+    earlier = [write(number) for number in range(1_100)]
+    assert check(in_turn(*earlier, write(value), read(value)), "register", convert=unchanged).valid == "valid"
+    assert check(in_turn(*earlier, write(value), read(5)), "register", convert=unchanged).valid == "invalid"
+
+
+def test_a_late_malformed_row_is_an_error(tmp_path):
+    path = tmp_path / "history.csv"
+    path.write_text("value,start\n" + "".join(f"1,{n}\n" for n in range(50)) + "1\n1,50\n")
+    with pytest.raises(HistoryError, match="row 52 does not have the 2 cells of the header"):
+        check(path, "register", convert=lambda row: write(1, start=int(row["start"]), end=99))
+
+
 def test_a_log_needs_no_final_newline():
     text = LAYOUTS["proxy.log"][0].replace("SEEN", "2")
     clean = check(io.StringIO(text), "kv", convert=from_access_log)
