@@ -1,4 +1,4 @@
-"""A converter, and user-defined models without hints and their histories, for `file_to_verdict.py` and `ways_in.py`.
+"""Converters, and user-defined models without hints and their histories, for `file_to_verdict.py` and `ways_in.py`.
 
 Arguments and results are lists of integers. `porcupine.go` has the same models.
 
@@ -15,6 +15,7 @@ import time
 from splitbrain import Inconsistent, check
 from splitbrain.checkers import Op
 
+OUTCOMES = {"ok": "ok", "mismatch": "fail", "timeout": "info"}
 PAIRED_RUNS = 21
 PERMITS = 3
 TIMEOUT_SHARE = 0.005
@@ -27,6 +28,22 @@ def convert(line):
     if client == "client":
         return None
     return {"process": client, "f": f, "key": key, "value": value, "start": int(start), "end": int(end)}
+
+
+def convert_row(row):
+    """Turn a row of `ways_in.table` into an operation."""
+    status = row["status"]
+    value = int(row["value"]) if row["value"] else None
+    return {
+        "process": int(row["client"]),
+        "f": row["op"],
+        "key": int(row["key"]),
+        "value": [int(row["old"]), value] if row["op"] == "cas" else value,
+        "start": int(row["start"]),
+        "end": int(row["end"]),
+        "type": OUTCOMES[status],
+        "error": None if status == "ok" else status,
+    }
 
 
 class Register:

@@ -34,6 +34,7 @@ from splitbrain.checkers.plugins.own_code import module_from_file
 timing = module_from_file(Path(__file__).with_name("file_to_verdict.py"))
 MODEL = "etcd-register"
 OWN_CODE = Path(__file__).with_name("user_models.py")
+SET_ELEMENTS = 12
 RUN_HEADER = {
     "splitbrain": "history",
     "version": 1,
@@ -110,6 +111,44 @@ def with_lost_write(events):
         elif op.f == "read" and after_write[op.process] and op.index > 0.8 * len(events):
             return [*events[: op.index], replace(op, value=None, revision=None), *events[op.index + 1 :]]
     raise ValueError("no read to change")
+
+
+def simulate_set(shape, size, seed):
+    """Return the events of a correct set, whose clients add, remove and read `SET_ELEMENTS` elements."""
+    rng, events, held, started = random.Random(seed), [], set(), 0
+    due = [(process, process, None, None) for process in range(shape.clients)]
+    while due:
+        at, process, call, answer = heapq.heappop(due)
+        event = partial(Op, len(events), 1000 * len(events) + 1000, process)
+        if answer is not None:
+            events.append(event(*answer))
+            process, call, answer = process + shape.clients * (answer[0] == "info"), None, None
+        elif call is not None and call.f == "read":
+            answer = "ok", "read", None, sorted(held)
+        elif call is not None:
+            is_lost = rng.random() < shape.timeouts
+            if not is_lost or rng.random() < 0.5:
+                (held.add if call.f == "add" else held.discard)(call.value)
+            answer = "info" if is_lost else "ok", call.f, None, call.value
+        elif started == size:
+            continue
+        else:
+            started += 1
+            f = rng.choice(("add", "remove", "read"))
+            call = event("invoke", f, None, None if f == "read" else rng.randrange(SET_ELEMENTS))
+            events.append(call)
+        heapq.heappush(due, (at + rng.expovariate(1), process, call, answer))
+    return events
+
+
+def with_unwritten_element(events):
+    """Late in the history, a read returns an element that was never added."""
+    read = next(op for op in events[int(0.8 * len(events)) :] if (op.type, op.f) == ("ok", "read"))
+    return [
+        *events[: read.index],
+        replace(read, value=[*read.value, SET_ELEMENTS]),
+        *events[read.index + 1 :],
+    ]
 
 
 def as_dicts(events):
@@ -205,6 +244,7 @@ FILES = {
     "escapes.jsonl": with_values("gr\u00fc\u00df {}".format),
     "long.jsonl": with_values("{:0200}".format),
     "unique.jsonl": json_lines,  # of the shape that `--online` takes
+    "set.jsonl": json_lines,  # of `simulate_set`
 }
 
 
@@ -253,6 +293,12 @@ WAYS = {
     "jepsen.log": Way("log", "edn"),
     "csv": Way("csv"),
     "csv-with-ids": Way("ids.csv", "csv", 1.3),
+    "convert": Way(
+        "csv",
+        "csv",
+        3,
+        lambda path: by_command(path, "--model", MODEL, "--convert", f"{OWN_CODE}:convert_row"),
+    ),
     "named-clients": Way("named.jsonl"),
     "list-keys": Way("lists.jsonl"),
     "escapes": Way("escapes.jsonl"),
@@ -265,6 +311,7 @@ WAYS = {
     "dicts": Way("jsonl", "path", 2, partial(by_call, "dicts")),
     "unique": Way("unique.jsonl", "unique"),
     "online": Way("unique.jsonl", "unique", 5, lambda path: by_command(path, "--model", MODEL, "--online")),
+    "set": Way("set.jsonl", "set", check=lambda path: by_command(path, "--model", "set")),
 }
 
 
@@ -278,10 +325,13 @@ def write_files(folder, seed, size, files):
         if path_of(folder, size, "invalid", file).exists():
             continue
         its_shape = shape._replace(values=0, cas=0) if file == "unique.jsonl" else shape
-        if its_shape not in made:
-            events = simulate(its_shape, size, seed)
-            made = {its_shape: {"valid": events, "invalid": with_lost_write(events)}}
-        for verdict, events in made[its_shape].items():
+        draw, spoil = (
+            (simulate_set, with_unwritten_element) if file == "set.jsonl" else (simulate, with_lost_write)
+        )
+        if (draw, its_shape) not in made:
+            events = draw(its_shape, size, seed)
+            made = {(draw, its_shape): {"valid": events, "invalid": spoil(events)}}
+        for verdict, events in made[draw, its_shape].items():
             with path_of(folder, size, verdict, file).open("w") as output:
                 output.writelines(f"{line}\n" for line in FILES[file](events))
 
@@ -308,7 +358,7 @@ def measure(options, folder, size, verdict, ways):
         run = runs[name]
         ratio = run.cpu_s / runs[way.over].cpu_s
         row = f"{size:8} {run.verdict:8} {name:14} {run.cpu_s:6.2f} {run.megabytes:5.0f} {ratio:5.2f} {way.over:7}"
-        if peer is not None and way.over not in ("path", "unique"):
+        if peer is not None and way.over not in ("path", "unique", "set"):
             row += f" {peer.cpu_s / run.cpu_s:5.2f}{' or more' * (peer.verdict == 'unknown')}"
         print(row, flush=True)
         rows.append((ratio / way.goal, row))
