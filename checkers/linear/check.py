@@ -5,6 +5,7 @@ algorithms run from the cheapest to the most general, and each passes the keys t
 
     zones         registers in which each value is written once (`checkers.linear.registers`)
     intervals     register reads that are impossible by themselves (`checkers.linear.intervals`)
+    unwritten     reads of an element that no operation added to its collection (`checkers.linear.containers`)
     containers    queues, stacks, sets and lists with unique values (`checkers.linear.containers`)
     revisions     responses with revision numbers (`checkers.linear.revisions`, `revision_conflicts`, `revision_search`)
     quick search  a short compiled search (`checkers.linear.easy_keys`)
@@ -217,15 +218,28 @@ class Check:
         if has_revision_columns:  # no other algorithm on columns knows revisions
             self.search_all(self._by_revisions(self._by_revision_order()))
             return
-        self._decide_keys(self._by_elements() if self.columns is None else self.keys)
+        keys = self.keys
+        if self.columns is None:
+            keys = self._by_elements(self._by_unwritten(keys) if self.algorithm == "auto" else keys)
+        self._decide_keys(keys)
 
-    def _by_elements(self) -> list[Hashable]:
+    def _by_unwritten(self, keys: list[Hashable]) -> list[Hashable]:
+        """Refute each collection that returned an element which was never added to it. Return the other keys."""
+        from splitbrain.checkers.linear.containers import unwritten  # noqa: PLC0415  (rule 2)
+
+        for key in keys:
+            if found := unwritten(self.groups[key], self.model):
+                self.algorithms.setdefault("containers")
+                self.failing[key] = refutations.ByUnwritten(found)
+        return [key for key in keys if key not in self.failing]
+
+    def _by_elements(self, keys: list[Hashable]) -> list[Hashable]:
         """Decide each set whose elements are independent, one element at a time. Return the other keys."""
         from splitbrain.checkers.linear.sets import by_element  # noqa: PLC0415  (rule 2)
 
         remaining = []
-        for key, operations in self.groups.items():
-            parts = by_element(operations, self.model)
+        for key in keys:
+            parts = by_element(self.groups[key], self.model)
             if parts is None or len(parts) < 2:
                 remaining.append(key)
                 continue

@@ -6,6 +6,7 @@ Contract
     2. A violation names values whose operations suffice to show it (`Found.values`); `smallest` minimizes that set.
     3. A positive result has no linearization to verify. It rests on the arguments below, and on tests that compare it
        with brute force.
+    4. `unwritten` has none of these limits: it takes any built-in collection, with any initial and repeated values.
 
 Theory of operation
     A value has a *put* (enqueue, push) and, if it was removed, a *take* (dequeue, pop). Its *gap* is the open interval
@@ -72,7 +73,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.history.values import FALSE
+from splitbrain.checkers.history.values import FALSE, TRUE
 from splitbrain.checkers.linear import sets
 from splitbrain.checkers.linear.chunks import remove_chunks
 from splitbrain.checkers.linear.problem import NEVER
@@ -83,8 +84,6 @@ from splitbrain.checkers.verdict.words import counted
 _PUTS, _TAKES = frozenset({"enqueue", "push"}), frozenset({"dequeue", "pop"})
 _ADDS = frozenset({"add", "append"})
 _OBSERVERS = frozenset({"size", "peek"})
-#: The states in which a container, a set and an unordered queue are empty.
-_EMPTY: tuple[Hashable, ...] = ((), frozenset(), frozenset({()}))
 _Interval = tuple[int, int]  # (start, end); for an operation, [0] is its call and [1] is its return
 
 
@@ -130,9 +129,47 @@ class _Container:
 _Rule = Callable[[Sequence[_Value]], set[Hashable]]
 
 
+class Unwritten(NamedTuple):
+    """An operation that found an element which the collection can never have held."""
+
+    reader: Operation
+    element: Hashable
+
+
+def unwritten(operations: Sequence[Operation], model: Model) -> Unwritten | None:
+    """Find the first operation that saw an element which was neither in the initial state nor added by any operation.
+
+    Elements enter a collection in no other way, so that operation is illegal in every reachable state. Indeterminate
+    additions count, and failed ones are not among the operations. A user's subclass may have other steps, and is left
+    alone: it arrives as a `UserModel`.
+    """
+    if not isinstance(model, Machine) or model.elements_of is None:
+        return None
+    written = set(model.elements_of(model.start))
+    written.update(op.argument for op in operations if op.f in _PUTS or op.f in _ADDS)
+    for operation in operations:
+        seen = _seen_elements(operation, model)
+        if not written.issuperset(seen):
+            return Unwritten(operation, next(element for element in seen if element not in written))
+    return None
+
+
+def _seen_elements(operation: Operation, model: Machine) -> Sequence[Hashable]:
+    """Return the elements that the collection held, according to the result of an operation."""
+    f, result = operation.f, operation.result
+    if result is None:  # the outcome is unknown, or the collection was empty
+        return ()
+    if f == "read":
+        return result if isinstance(result, tuple) else ()
+    if f in _TAKES or f == "peek":
+        return (result,)
+    tests_membership = f == "contains" or (f == "remove" and model.name == "set-with-results")
+    return (operation.argument,) if tests_membership and result is TRUE else ()
+
+
 def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     """Decide whether the operations of one initially empty object are linearizable; None if this module cannot."""
-    if not isinstance(model, Machine) or model.start not in _EMPTY:
+    if not isinstance(model, Machine) or model.elements_of is None or list(model.elements_of(model.start)):
         return None
     without_observers = [op for op in operations if op.f not in _OBSERVERS]
     if len(without_observers) < len(operations):  # a violation without the observers is also one with them

@@ -177,6 +177,28 @@ class ByIntervals(NamedTuple):
         return replace(explanation, failing_index=stale_read.invoke_index)
 
 
+class ByUnwritten(NamedTuple):
+    """A collection returned an element that was never added to it."""
+
+    found: containers.Unwritten
+
+    def explain(self, check: Check, key: Hashable) -> Explanation:
+        from splitbrain.checkers.linear.explain import explain_with_reason
+        from splitbrain.checkers.linear.explain.text import VALUE_CHARS, unwritten_summary
+
+        reader, element = self.found
+        summary = unwritten_summary(reader, element)
+        why = (
+            f"operation [{reader.invoke_index}] cannot have seen {show(element, VALUE_CHARS)}: it is not in the "
+            "initial value, and no operation can have added it"
+        )
+        count = len(check.operations(key))
+        explanation = explain_with_reason([reader], check.model, key, count, [why], summary=summary)
+        return replace(
+            explanation, failing_index=reader.invoke_index, core=([check.model.initial()], [reader])
+        )
+
+
 class ByContainers(NamedTuple):
     """The values of a queue, stack, set or list contradict each other."""
 

@@ -22,8 +22,9 @@ States
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from splitbrain.checkers.history import Operation
@@ -49,6 +50,7 @@ class Machine:
         by_key: whether each key is an independent object.
         optional: the updates that may omit their argument although `numeric` is set.
         operation_symmetry: if given, operations that it maps to equal values are interchangeable.
+        elements_of: for a collection, the function that returns the elements of a state.
     """
 
     name: str
@@ -58,6 +60,7 @@ class Machine:
     by_key: bool = True
     optional: frozenset[str] = frozenset()
     operation_symmetry: Callable[[Operation], Hashable] | None = None
+    elements_of: Callable[[Any], Iterable[Hashable]] | None = None
 
     @property
     def uses(self) -> Mapping[str, Use]:
@@ -459,6 +462,7 @@ def _collection_factory(
     steps: Mapping[str, tuple[Effect, Step]],
     as_state: Callable[[Any], State] = tuple,
     *,
+    elements_of: Callable[[Any], Iterable[Hashable]] = iter,
     numeric: bool = False,
     optional: frozenset[str] = frozenset(),
 ) -> Callable[[Any], Machine]:
@@ -471,7 +475,7 @@ def _collection_factory(
             raise ValueError(
                 f"initial value {show(elements, _VALUE_CHARS)} of {name} has {show(non_numbers[0])}: give numbers"
             )
-        return Machine(name, as_state(elements), steps, numeric, optional=optional)
+        return Machine(name, as_state(elements), steps, numeric, optional=optional, elements_of=elements_of)
 
     return make
 
@@ -481,7 +485,7 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
     "add-and-get": _returning_counter("add-and-get", is_new=True),
     "get-and-add": _returning_counter("get-and-add", is_new=False),
     "append-list": lambda initial: GrowingList(
-        "append-list", _initial_elements("append-list", initial), _LIST
+        "append-list", _initial_elements("append-list", initial), _LIST, elements_of=iter
     ),
     "counter": lambda initial: Counter(
         "counter",
@@ -513,6 +517,9 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
     "set-with-results": _collection_factory("set-with-results", _SET_WITH_RESULTS, frozenset),
     "stack": _collection_factory("stack", _STACK),
     "unordered-queue": _collection_factory(
-        "unordered-queue", _UNORDERED_QUEUE, lambda elements: frozenset({elements})
+        "unordered-queue",
+        _UNORDERED_QUEUE,
+        lambda elements: frozenset({elements}),
+        elements_of=chain.from_iterable,
     ),
 }

@@ -46,15 +46,20 @@ def seen_value(operation: Operation) -> Hashable:
     return cast("Hashable", operation.result)
 
 
+def unwritten_summary(reader: Operation, value: Hashable) -> str:
+    """Say in one sentence that `reader` observed a value that was never written."""
+    return f"process {reader.process} saw {show(value, VALUE_CHARS)}, which no client had written"
+
+
 def stale_summary(reader: Operation, intervening: Operation | None) -> str:
     """Say in one sentence that `reader` observed a stale value.
 
     `intervening` wrote or read a newer value before `reader` began. If it is None, the value was never written at all.
     """
-    value = show(seen_value(reader), VALUE_CHARS)
     if intervening is None:
-        return f"process {reader.process} saw {value}, which no client had written"
+        return unwritten_summary(reader, seen_value(reader))
 
+    value = show(seen_value(reader), VALUE_CHARS)
     if intervening.f in REMOVALS:
         deed = "deleted the key"
     elif intervening.f in READS:

@@ -114,8 +114,9 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
 
 
 def test_a_set_is_told_by_the_values_that_matter():
-    """Not as if nothing had been added: 3 was, and 4 never."""
+    """Not as if nothing had been added: 3 was, and 4 only after the read."""
     rows = [("invoke", "add", 3), ("ok", "add", 3), ("invoke", "read", None), ("ok", "read", [3, 4])]
+    rows += [("invoke", "add", 4), ("ok", "add", 4)]
     verdict = check_linearizable(
         [Op(n, n + 1, 0, kind, f, None, value) for n, (kind, f, value) in enumerate(rows)], "set"
     )
