@@ -58,7 +58,7 @@ def confirm(night, name, edit):
     build(project, edit)
     started_s = time.monotonic()
     code, result = splitbrain(project, "confirm")
-    notes = [finding["notes"][-1] for finding in result["findings"] if finding["state"] == "known"]
+    notes = [note for finding in result["findings"] for note in finding["notes"][-1:]]
     print(f"{name}: exit {code} after {time.monotonic() - started_s:.0f} s", *notes, sep="; ", flush=True)
     return code
 
