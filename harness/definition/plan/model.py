@@ -275,7 +275,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         stops_at_violation=has_real_servers,
         keeps_drawn_options=has_real_servers,
         records_last_heals=has_real_servers,
-        slows_repeats=has_real_servers,
+        # A service may repeat many calls for each poll of its client, which the delays could then time out.
+        slows_repeats=has_real_servers and not profile.has_dependent_roles,
         marks_final_reads=True,
     )
 
