@@ -251,7 +251,10 @@ class _Dealer:
         """Whether it is the second opening seed of its pass that follows a script, or the only one."""
         opening = enumerate(self._order[:OPENING_SEEDS])
         scripted = [position for position, group in opening if group in (Group.REPLICATION, Group.TIMEOUTS)]
-        return self._sweep.edition >= 2 and seed % len(self._order) in scripted[:2][-1:]
+        if self._sweep.edition < 2 or not scripted:
+            return False
+        chosen = scripted[1] if len(scripted) > 1 else scripted[0]
+        return seed % len(self._order) == chosen
 
     def conditions(self, seed: int) -> tuple[Background, dict[str, int]]:
         """Return the background of a seed, and the place of each option's value in the adapter's list."""
