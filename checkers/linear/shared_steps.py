@@ -72,13 +72,9 @@ class _Prover:
         keeps_failure = self._is_mismatch if uses_mismatch(model) else None
         if not table.fill(keeps_failure, by_key(model), "key" in details_of(model)):
             return None
-        is_pure = full(table.sample.size, 0)
-        # Unique values give nearly each operation its own kind, so decode them only if the model has a use for them.
-        if uses_mismatch(model) or any(getattr(model, name, None) for name in ("misfit", "effect")):
-            for number, sample in enumerate(map(self._operation, table.sample.column())):
-                if misfit(model, sample) is not None:
-                    return None
-                is_pure[number] = effect_of(model, sample) is Effect.PURE
+        is_pure = self._purity_of_kinds()
+        if is_pure is None:
+            return None
         call, ret, kind, key = (column.column() for column in (table.call, table.ret, table.kind, table.key))
         key_count = table.keys.second.size
         starts = group_starts(key, key_count)
@@ -116,6 +112,20 @@ class _Prover:
             self._table.origin.column()[row], self._history.timed, Operation, freeze
         )
         return operation
+
+    def _purity_of_kinds(self) -> Column | None:
+        """Return whether each kind of operation keeps the state; None if one does not fit the model."""
+        model, table = self._model, self._table
+        is_pure = full(table.sample.size, 0)
+        # Unique values give nearly each operation its own kind, so decode them only if the model has a use for them.
+        has_hooks = any(getattr(model, name, None) for name in ("misfit", "effect"))
+        if not (uses_mismatch(model) or has_hooks):
+            return is_pure
+        for number, sample in enumerate(map(self._operation, table.sample.column())):
+            if misfit(model, sample) is not None:
+                return None
+            is_pure[number] = effect_of(model, sample) is Effect.PURE
+        return is_pure
 
     def _verify(self, rows: Column, order: Column, *, is_replayed: bool) -> bool:
         """Apply the safeguards 2 and 3 to an order of positions in `rows`, and return whether the model agrees.
