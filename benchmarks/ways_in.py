@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import heapq
+import itertools
 import json
 import os
 import random
@@ -59,45 +60,59 @@ class Shape(NamedTuple):
         return cls(*map(random.Random(seed).choice, choices))
 
 
-def simulate(shape, size, seed):
-    """Return the events of a correct store that numbers its changes."""
-    rng, events = random.Random(seed), []
-    live, uses, cells, revision, started = list(range(shape.keys)), {}, {}, 0, 0
-    due = [(process, process, None, None) for process in range(shape.clients)]
+def interleave(rng, clients, size, choose, apply):
+    """Return the events of `size` operations.
+
+    `choose` gets the number of an operation, and returns its name, key and value. `apply` gets its call at the moment
+    when it takes effect, and returns the fields of its answer.
+    """
+    events, started = [], 0
+    due = [(process, process, None, None) for process in range(clients)]
     while due:
         at, process, call, answer = heapq.heappop(due)
         event = partial(Op, len(events), 1000 * len(events) + 1000, process)
         if answer is not None:
             events.append(event(*answer))
-            process, call, answer = process + shape.clients * (answer[0] == "info"), None, None
+            process, call, answer = process + clients * (answer[0] == "info"), None, None
         elif call is not None:
-            (held, changed), error = cells.get(call.key, (None, None)), None
-            is_lost = call.f != "read" and rng.random() < shape.timeouts
-            if call.f == "cas" and held != call.value[0]:
-                error = "mismatch"
-            elif call.f != "read" and (not is_lost or rng.random() < 0.5):
-                changed = revision = revision + 1
-                cells[call.key] = call.value[1] if call.f == "cas" else call.value, changed
-            value = held if call.f == "read" else call.value
-            ending = ("info", "timeout", None) if is_lost else ("fail" if error else "ok", error, changed)
-            answer = ending[0], call.f, call.key, value, ending[1], None, ending[2]
+            answer = apply(call)
         elif started == size:
             continue
         else:
             started += 1
-            key = live[slot := rng.randrange(shape.keys)]
-            uses[key] = uses.get(key, 0) + 1
-            live[slot] += shape.keys * (uses[key] == shape.per_key)
-            new, kind = rng.randrange(shape.values) if shape.values else started, rng.random()
-            if kind < shape.cas and key in cells:
-                call = event("invoke", "cas", key, [cells[key][0], new])
-            else:
-                call = (
-                    event("invoke", "write", key, new) if rng.random() < 0.5 else event("invoke", "read", key)
-                )
-            events.append(call)
+            events.append(call := event("invoke", *choose(started)))
         heapq.heappush(due, (at + rng.expovariate(1), process, call, answer))
     return events
+
+
+def simulate(shape, size, seed):
+    """Return the events of a correct store that numbers its changes."""
+    rng, revisions = random.Random(seed), itertools.count(1)
+    live, uses, cells = list(range(shape.keys)), {}, {}
+
+    def choose(number):
+        key = live[slot := rng.randrange(shape.keys)]
+        uses[key] = uses.get(key, 0) + 1
+        live[slot] += shape.keys * (uses[key] == shape.per_key)
+        new, kind = rng.randrange(shape.values) if shape.values else number, rng.random()
+        if kind < shape.cas and key in cells:
+            return "cas", key, [cells[key][0], new]
+        return ("write", key, new) if rng.random() < 0.5 else ("read", key, None)
+
+    def apply(call):
+        (held, changed), error = cells.get(call.key, (None, None)), None
+        is_lost = call.f != "read" and rng.random() < shape.timeouts
+        if call.f == "cas" and held != call.value[0]:
+            error = "mismatch"
+        elif call.f != "read" and (not is_lost or rng.random() < 0.5):
+            changed = next(revisions)
+            cells[call.key] = call.value[1] if call.f == "cas" else call.value, changed
+        value = held if call.f == "read" else call.value
+        if is_lost:
+            return "info", call.f, call.key, value, "timeout"
+        return "fail" if error else "ok", call.f, call.key, value, error, None, changed
+
+    return interleave(rng, shape.clients, size, choose, apply)
 
 
 def with_lost_write(events):
@@ -115,30 +130,21 @@ def with_lost_write(events):
 
 def simulate_set(shape, size, seed):
     """Return the events of a correct set, whose clients add, remove and read `SET_ELEMENTS` elements."""
-    rng, events, held, started = random.Random(seed), [], set(), 0
-    due = [(process, process, None, None) for process in range(shape.clients)]
-    while due:
-        at, process, call, answer = heapq.heappop(due)
-        event = partial(Op, len(events), 1000 * len(events) + 1000, process)
-        if answer is not None:
-            events.append(event(*answer))
-            process, call, answer = process + shape.clients * (answer[0] == "info"), None, None
-        elif call is not None and call.f == "read":
-            answer = "ok", "read", None, sorted(held)
-        elif call is not None:
-            is_lost = rng.random() < shape.timeouts
-            if not is_lost or rng.random() < 0.5:
-                (held.add if call.f == "add" else held.discard)(call.value)
-            answer = "info" if is_lost else "ok", call.f, None, call.value
-        elif started == size:
-            continue
-        else:
-            started += 1
-            f = rng.choice(("add", "remove", "read"))
-            call = event("invoke", f, None, None if f == "read" else rng.randrange(SET_ELEMENTS))
-            events.append(call)
-        heapq.heappush(due, (at + rng.expovariate(1), process, call, answer))
-    return events
+    rng, held = random.Random(seed), set()
+
+    def choose(_number):
+        f = rng.choice(("add", "remove", "read"))
+        return f, None, None if f == "read" else rng.randrange(SET_ELEMENTS)
+
+    def apply(call):
+        if call.f == "read":
+            return "ok", "read", None, sorted(held)
+        is_lost = rng.random() < shape.timeouts
+        if not is_lost or rng.random() < 0.5:
+            (held.add if call.f == "add" else held.discard)(call.value)
+        return "info" if is_lost else "ok", call.f, None, call.value
+
+    return interleave(rng, shape.clients, size, choose, apply)
 
 
 def with_unwritten_element(events):
