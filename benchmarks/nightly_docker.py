@@ -1,10 +1,10 @@
-"""Compares runs on Docker with those of another installation. Run it on an idle machine.
+"""Compares runs on Docker with those of another checkout, which has its own `.venv`. Run it on an idle machine.
 
-    python benchmarks/nightly_docker.py FOLDER --baseline OTHER/bin/python [--budget 5m] [raft] [etcd] [bugs] [confirm]
+    python benchmarks/nightly_docker.py FOLDER --baseline CHECKOUT [--budget 5m] [raft] [etcd] [bugs] [confirm]
 
 `raft` and `etcd` count the faults of a nightly run whose effect a probe has proved. `bugs` counts the failing ones of
 eight seeds, for three injected bugs behind an ordinary adapter. `confirm` saves the store's stale read, removes the
-bug, and times the proof of that fix. Each is made by the other installation, and then by this one.
+bug, and times the proof of that fix. Each is made by the other checkout, and then by this one.
 """
 
 import argparse
@@ -57,15 +57,15 @@ def nightly(command, project, system, args):
     print(
         f"{project.name}: {result['valid']}, {suite['runs']} seeds, {suite['ops']} operations, {seconds:.0f} s"
     )
-    print(f"  {proved.total()} of {suite['faults']} faults proved: {dict(proved)}")
+    print(f"  {proved.total()} faults proved: {dict(proved)}")
     return proved.total()
 
 
-def failing_seeds(command, project):
+def failing_seeds(command, project, checkout):
     """Return the number of failing seeds, of all bugs together."""
     project.mkdir()
     (project / "splitbrain.toml").write_text(BUG_SUITE)
-    shutil.copy(Path(__file__).with_name("sample") / "adapter.py", project)
+    shutil.copy(checkout / "benchmarks/sample/adapter.py", project)
     total = 0
     for bug in BUGS:
         options = f"--config splitbrain.toml --system adapter.py:Store --system-option bug={bug} --seeds 0:8 --jobs 3"
@@ -101,7 +101,8 @@ def main():
     args = parser.parse_intermixed_args()
     sys.stdout.reconfigure(line_buffering=True)
     args.folder.mkdir(parents=True)
-    commands = {"baseline": [args.baseline, "-c", MAIN], "this": [sys.executable, "-c", MAIN]}
+    checkouts = {"baseline": args.baseline, "this": Path(__file__).absolute().parent.parent}
+    commands = {name: [checkout / ".venv/bin/python", "-c", MAIN] for name, checkout in checkouts.items()}
     for case in args.cases:
         if case == "confirm":
             save_stale_read(commands["baseline"], saved := args.folder / "saved", args)
@@ -111,7 +112,7 @@ def main():
             if case == "confirm":
                 figures.append(confirm(command, project, saved))
             elif case == "bugs":
-                figures.append(failing_seeds(command, project))
+                figures.append(failing_seeds(command, project, checkouts[name]))
             else:
                 figures.append(nightly(command, project, case, args))
         print(f"{case}: {figures[1] / figures[0]:.2f} times the baseline")
