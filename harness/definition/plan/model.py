@@ -40,7 +40,7 @@ from splitbrain.harness.definition.drivers.options import ON_NODE
 from splitbrain.harness.definition.drivers.tuning import system_of
 from splitbrain.harness.definition.plan import documents, liveness
 from splitbrain.harness.definition.plan.operations import LivenessPlan, PlannedOp
-from splitbrain.harness.definition.workloads.base import OpTuple
+from splitbrain.harness.definition.workloads.base import OpTuple, Workload
 from splitbrain.harness.definition.workloads.register import RegisterWorkload
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.seeds import Reseed, Streams, fresh_seed, pick
@@ -214,18 +214,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         network = NetworkParams(slow_start_ms=0.0)
 
     workload = workloads.by_name(config.workload)
-    ops: Sequence[OpTuple] = ()
-    final: Sequence[OpTuple] = ()
-    if config.rate_hz:
-        ops, final = workload.plan(config, workloads.settings_of(config), streams)
-    # The liveness phase follows the time limit, so its operations come from a longer plan of the same workload.
-    extended_ops: Sequence[OpTuple] = ()
-    if config.liveness:
-        extended_ops, extended_final = liveness.extended_plan(config, workload, streams)
-        final = [*final, *liveness.extra_final_ops(extended_final, final)]
-    if not (ops or extended_ops):
-        final = ()  # alone, they would pass without having tested anything
-
+    ops, final, extended_ops = _draw_operations(config, workload, streams)
     try:
         faults = conventions.draw_faults(config, nodes, streams) if conventions else None
         if faults is None:
@@ -279,6 +268,24 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         slows_repeats=has_real_servers and not profile.has_dependent_roles,
         marks_final_reads=True,
     )
+
+
+def _draw_operations(
+    config: Config, workload: Workload, streams: Streams
+) -> tuple[Sequence[OpTuple], Sequence[OpTuple], Sequence[OpTuple]]:
+    """Return the operations of the load, the final ones, and those that the liveness phase draws from."""
+    ops: Sequence[OpTuple] = ()
+    final: Sequence[OpTuple] = ()
+    if config.rate_hz:
+        ops, final = workload.plan(config, workloads.settings_of(config), streams)
+    # The liveness phase follows the time limit, so its operations come from a longer plan of the same workload.
+    extended_ops: Sequence[OpTuple] = ()
+    if config.liveness:
+        extended_ops, extended_final = liveness.extended_plan(config, workload, streams)
+        final = [*final, *liveness.extra_final_ops(extended_final, final)]
+    if not (ops or extended_ops):
+        final = ()  # alone, they would pass without having tested anything
+    return ops, final, extended_ops
 
 
 def _fitted_to_system(
