@@ -307,15 +307,14 @@ class Proposal:
 
     def _find_result(self, written: set[Hashable]) -> None:
         ranks = {}
+        controls = self._places(CONTROLS, of_calls=False)
         for path in self._free:
             read = self._data([path], self._reads)
-            is_only_on_reads = not self._data([path], self._writes)
             is_flag = any(isinstance(cell, bool) for cell in self._column(path))
-            if (
-                read
-                and not is_flag
-                and (_agree(written, read) or (is_only_on_reads and not self._has_errors(path)))
-            ):
+            if not read or is_flag or self._data([path], controls):
+                continue
+            is_only_on_reads = bool(self._writes) and not self._data([path], self._writes)
+            if _agree(written, read) or (is_only_on_reads and not self._has_errors(path)):
                 ranks[path] = _agree(written, read), is_only_on_reads, len(set(read))
         if ranks:
             self._offer("result", max(ranks, key=ranks.__getitem__))
