@@ -8,6 +8,7 @@
     get, error: "E17"                    a question, since that may mean an absent key
     put, error: "duplicate key"          a question, since that may mean a rejection
     put, error: "E0", as each put has    a question, since that may stand for no error
+    put, error: 204                      a question, for the same reason
     put, ok: false                       a question, since it may have timed out
     get, status: 200, applied: false     ok, if that flag is true on no get
     cas, status: 200, applied: false     mismatch
@@ -49,6 +50,7 @@ _VAGUE_WORDS = frozenset({"false", "null", "failed", "failure", "error", "except
 _APPLIED = "applied"
 #: If two fields disagree, the outcome that comes first here holds.
 _PRECEDENCE = ("info", "absent", "mismatch", "fail", _UNSURE, "ok")
+_HTTP_SUCCESS = re.compile("2[0-9][0-9]")
 _NO_ERROR: tuple[Any, ...] = (None, "", 0, {}, [])
 #: What programs print in place of an error, as `word` spells it.
 _NO_ERROR_WORDS = frozenset(
@@ -235,8 +237,12 @@ class Outcomes:
             self._ask_about_meaning(f, error, meaning, where)
         elif failure is not None and outcome_of(failure[1]) != "info":
             self._ask_about_failure(f, *failure, where)
-        elif where.f not in self._without_error and not self._layout.is_declared("error"):
-            self._ask_about_placeholder(f, error, where)
+        elif not self._layout.is_declared("error"):
+            if where.f not in self._without_error:
+                observation = f"no {f} ends without an error, and that on {where} has {show(error, 60)}"
+                self._ask_about_placeholder(observation, error)
+            elif _HTTP_SUCCESS.fullmatch(error):
+                self._ask_about_placeholder(f"the error {error} on {where} is a success in HTTP", error)
         return "info"
 
     def _ask_about_meaning(self, f: str, error: str, meaning: str, where: object) -> None:
@@ -252,12 +258,12 @@ class Outcomes:
                 f"contain *), or {assume_option(REASONS)} if it says nothing about the data",
             )
 
-    def _ask_about_placeholder(self, f: str, error: str, where: object) -> None:
+    def _ask_about_placeholder(self, observation: str, error: str) -> None:
         """Ask if a text in the field for errors stands for no error."""
         path = self._layout.path("error")
         self._questions.ask(
             path,
-            f"no {f} ends without an error, and that on {where} has {show(error, 60)}: give "
+            f"{observation}: give "
             f"{field_options([f'error={path}:{word(error)[:60]}=null'])} if that stands for no error, or "
             f"{field_options([f'error={path}'])} if the outcome is unknown",
         )
@@ -331,6 +337,6 @@ def _meaning(source: Source, cell: Any) -> str | None:
         return meaning if meaning in MEANINGS else None
     if text in _VAGUE_WORDS:
         return _UNSURE
-    if text == "true" or re.fullmatch("2[0-9][0-9]", text):
+    if text == "true" or _HTTP_SUCCESS.fullmatch(text):
         return "info" if text == "202" else "ok"  # in HTTP, 202 promises only a later attempt
     return "info" if re.fullmatch("5[0-9][0-9]", text) else outcome_of(text)

@@ -114,7 +114,9 @@ def questions_on_envelope(
 
 def _is_harmless(name: str, value: Any, mapping: FieldMapping, source: str) -> bool:
     """Whether a further field of an envelope has no entries, or only those for faults, phases or nodes."""
-    if isinstance(value, dict):  # settings, unless it wraps a list of records
+    if isinstance(value, dict):  # settings, unless it is an operation or wraps a list of records
+        if _has_operation([value], mapping, source):
+            return False
         nested = {inner: member for inner, member in value.items() if _holds_records(member)}
         return all(_is_harmless(field_of(inner), member, mapping, source) for inner, member in nested.items())
     if not isinstance(value, list):

@@ -127,7 +127,7 @@ def start_of(text: str, mapping: FieldMapping) -> Start | None:
 def _is_comment(line: str, separator: str, width: int) -> bool:
     """Whether a line of a table with so many columns is a comment, and no row whose first cell begins like one.
 
-    >>> [_is_comment(line, ",", 4) for line in ("# kill a, b, c, d", "#phase,,,", "#a,swap,1,2", "# a,get,1,2")]
+    >>> [_is_comment(line, ",", 4) for line in ("# kill a, b, c", "#phase,,,", "#a,swap,1", "# a,b,c,d")]
     [True, True, False, False]
     """
     if not line.lstrip().startswith(COMMENT_SIGNS):
@@ -136,7 +136,10 @@ def _is_comment(line: str, separator: str, width: int) -> bool:
     if any(map(operation_named, others)) and any(cell[:1].isdigit() for cell in others):
         return False
     # Prose has a space after its sign. If spaces separate the cells, that sign is a cell of its own.
-    is_prose = re.match(r"[#/]+$" if separator == " " else r"[#/]+ ", first) is not None
+    if separator == " ":
+        is_prose = re.fullmatch("[#/]+", first) is not None
+    else:
+        is_prose = re.match("[#/]+ ", first) is not None and 1 + len(others) != width
     is_short = 2 * (1 + len(others)) <= width
     return is_prose or is_short or not any(others)
 

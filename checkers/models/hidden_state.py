@@ -1,4 +1,4 @@
-"""Detects a user's model whose results depend on *hidden state*: data in `self`, its class, or its module.
+"""Detects a user's model whose results depend on *hidden state*: data in `self`, its class, or its modules.
 
 Theory of operation
     A model may keep a cache or a counter outside its states. Its results must not depend on that data, because the
@@ -31,6 +31,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import suppress
 from itertools import count, islice
+from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, NamedTuple
 
@@ -173,7 +174,7 @@ def _locations(model: Any) -> dict[str, Location]:
 
 
 def _globals_used_by(todo: list[FunctionType]) -> dict[str, Location]:
-    """Return the globals that these functions use, directly or through other functions of their modules."""
+    """Return the globals that these functions use in the modules of their folder, also through other functions."""
     locations: dict[str, Location] = {}
     visited: set[FunctionType] = set()
     while todo:
@@ -181,14 +182,23 @@ def _globals_used_by(todo: list[FunctionType]) -> dict[str, Location]:
         if function in visited:
             continue
         visited.add(function)
-        module_globals = function.__globals__
-        for name in function.__code__.co_names:
-            value = module_globals.get(name)
-            if isinstance(value, FunctionType) and value.__globals__ is module_globals:
-                todo.append(value)
-            elif name in module_globals and _is_data(value):
-                locations[name] = Location(module_globals, name)
+        folder = _folder_of(function.__globals__)
+        namespaces = [("", function.__globals__)]
+        for prefix, namespace in namespaces:
+            for name in filter(namespace.__contains__, function.__code__.co_names):
+                value = namespace[name]
+                if isinstance(value, FunctionType) and _folder_of(value.__globals__) == folder:
+                    todo.append(value)
+                elif isinstance(value, ModuleType) and not prefix and _folder_of(vars(value)) == folder:
+                    namespaces.append((f"{name}.", vars(value)))
+                elif _is_data(value):
+                    locations[prefix + name] = Location(namespace, name)
     return locations
+
+
+def _folder_of(namespace: Mapping[str, Any]) -> Path | int:
+    """Return the folder of a module. One without a file gets a number that no other has."""
+    return Path(file).absolute().parent if (file := namespace.get("__file__")) else id(namespace)
 
 
 def _is_data(value: Any) -> bool:

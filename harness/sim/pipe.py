@@ -116,8 +116,8 @@ class Pipe:
         # The virtual time of the latest immediate segment, and the number of segments sent at that time.
         self._instant_us, self._sent_in_instant = 0, 0
 
-    def push(self, item: bytes | None, extra_us: int = 0) -> None:
-        """Send bytes, or the end of the stream. Between hosts, they take `extra_us` longer."""
+    def push(self, item: bytes | None) -> None:
+        """Send bytes, or the end of the stream."""
         size_bytes = len(item) if item is not None else 0
         loop, network = self._world.loop, self._world.network
         flight_us, retry_us = LOCAL_US, 0
@@ -125,7 +125,6 @@ class Pipe:
             if network.may_reset and network.resets(self._src, self.dst):
                 item = _RESET  # the data is lost, and only the receiver sees the reset
             flight_us, is_lost = network.launch(self._src, self.dst, size_bytes, self._ports)
-            flight_us += extra_us
             if is_lost:
                 flight_us += RETRANSMIT_US
                 retry_us = 2 * RETRANSMIT_US

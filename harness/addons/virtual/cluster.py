@@ -23,7 +23,6 @@ from splitbrain.harness.addons.virtual import cpu
 from splitbrain.harness.addons.virtual.debugger import debug
 from splitbrain.harness.addons.virtual.environment import fingerprints
 from splitbrain.harness.addons.virtual.machines import VirtualMachines
-from splitbrain.harness.addons.virtual.net.repeats import FULL_SPEED_US, Repeats
 from splitbrain.harness.addons.virtual.net.taps import Taps
 from splitbrain.harness.addons.virtual.stacks import describe_threads
 from splitbrain.harness.clusters.base import Observations
@@ -33,7 +32,7 @@ from splitbrain.harness.definition.config.credentials.masking import read_tail
 from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SetupError
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.store.divergence import CPU_FEATURES, KERNEL
-from splitbrain.harness.store.facts import LogMatch, Recovery
+from splitbrain.harness.store.facts import LogMatch
 from splitbrain.harness.store.files import HISTORY
 from splitbrain.harness.store.refused_calls import explanation, quoted_in
 from splitbrain.harness.store.version import is_own
@@ -235,11 +234,6 @@ class VirtualCluster(RealCluster):
             listener=lambda request: listener(request) if self._is_open else None,
             on_activity=lambda is_active: self.supervisor.restarts.note_fault("request", is_active=is_active),
         )
-
-    async def recover(self) -> Recovery:
-        if self.machines.plan.slows_repeats:
-            self.machines.internet.repeats = Repeats(from_us=self.machines.loop.now_us + FULL_SPEED_US)
-        return await super().recover()
 
     async def set_network(self, rules: Ruleset) -> None:
         self.machines.links.set_rules(rules)

@@ -121,8 +121,8 @@ class VirtualMachines(Machines):
         self._views: dict[str, FileView | ContainerView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)
-        # `masking.known()` returns the run's secrets, which the nodes' files might contain.
-        self.keeps_all_data = plan.until_s is not None and not masking.known()
+        # The nodes' files might contain the run's secrets.
+        self.keeps_all_data = plan.until_s is not None and not masking.sources()
         self._resources = contextlib.ExitStack()
 
     async def open(self, launch: Launch) -> None:

@@ -369,7 +369,7 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     def keep_data(self, *, has_failed: bool) -> None:
         # If the run has secrets, no data is kept: they cannot be masked in files that are compressed or encoded.
-        if not masking.known():
+        if not masking.sources():
             self.machines.keeps_data, self.machines.fetches_data = True, has_failed
 
     def discard_data(self) -> None:

@@ -113,7 +113,6 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         is_shrunk: whether a shrinker has made it, so that a timeline shows the operations that remain.
         is_confined: whether a command has chosen `local` for it, so that its nodes must not change this machine.
         records_last_heals: whether the history has the heals of the faults that outlast a load which ends early.
-        slows_repeats: see `harness.addons.virtual.net.repeats`.
     """
 
     version: int
@@ -157,7 +156,6 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     rereads_keys: bool = False
     is_confined: bool = False
     records_last_heals: bool = False
-    slows_repeats: bool = False
 
 
 class Conventions(Protocol):
@@ -264,8 +262,6 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         stops_at_violation=has_real_servers,
         keeps_drawn_options=has_real_servers,
         records_last_heals=has_real_servers,
-        # A service may repeat many calls for each poll of its client, which the delays could then time out.
-        slows_repeats=has_real_servers and not profile.has_dependent_roles,
         marks_final_reads=True,
     )
 

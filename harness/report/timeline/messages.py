@@ -21,6 +21,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.definition.config.credentials.masking import mask_bytes
 from splitbrain.harness.report.timeline.items import Item, Message, way_of
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.store.contents import Capture, Content, Segment
@@ -154,7 +155,7 @@ def _continues(first: Segment, segment: Segment) -> bool:
 
 def _excerpt(data: bytes, keys: Sequence[str]) -> str:
     """Return the start, the first key and the end of a message, as far as they fit. A dot stands for binary data."""
-    text = _BETWEEN_WORDS.sub(_without_binary, _BLANKS.sub(" ", data.decode("latin-1"))).strip()
+    text = _BETWEEN_WORDS.sub(_without_binary, _BLANKS.sub(" ", mask_bytes(data).decode("latin-1"))).strip()
     if len(text) <= EXCERPT_CHARS:
         return text
     half = EXCERPT_CHARS // 2

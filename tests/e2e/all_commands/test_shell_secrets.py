@@ -11,6 +11,8 @@ import pytest
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials import masking, shell
 from splitbrain.harness.definition.config.credentials.settings import give_named_variables
+from splitbrain.harness.report.timeline.messages import describe
+from splitbrain.harness.store.contents import Capture, Segment
 
 TOKEN = "glcbt-kq7vz2m4"
 ENCODED = base64.b32encode(TOKEN.encode()).decode()
@@ -32,6 +34,10 @@ class Db(Abd):
     def read(self, db, key):
         super().read(db, key)
         return AT_IMPORT
+
+class FromFile(Db):
+    def prepare(self, node):
+        return ["sh", "-c", "echo licence $(cat {{}}) | tee token".format(os.path.abspath("licence"))]
 
 class AtStart(Abd):
     def start(self, node):
@@ -89,6 +95,32 @@ def test_a_token_that_is_not_named_cannot_leak_and_costs_no_evidence(command, tm
     assert "withheld" not in output
     assert files_with(ENCODED, tmp_path / "store") == []
     assert "token" in files_with("given", tmp_path / "store")
+
+
+@pytest.mark.integration
+def test_a_hidden_token_is_masked_if_a_node_finds_it_elsewhere(command, tmp_path):
+    (tmp_path / "licence").write_text(TOKEN)
+    command(*RUN, "--system=db.py:FromFile")
+
+    assert files_with(TOKEN, tmp_path / "store") == []
+    assert {"n1.log", "token"} <= set(files_with("licence ***", tmp_path / "store"))
+
+
+def test_so_is_it_in_a_message(hidden):
+    capture = Capture()
+    capture.has_secrets = False
+    capture.add(Segment(1000, 1100, "api", "db", (40000, 6379), f"SET k24 {TOKEN}".encode()))
+    assert [content.text for content in describe(capture, ["k24"], 0, 10**9)] == [
+        "SET k24 " + "*" * len(TOKEN)
+    ]
+
+
+@pytest.mark.parametrize("switch", ["on", "OFF", "yes", "no", "0", "1"])
+def test_a_switch_is_not_hidden(monkeypatch, switch):
+    monkeypatch.setenv("FENCING_TOKEN", switch)
+    monkeypatch.setattr(shell, "_secrets", {})
+    shell.hide_secrets()
+    assert os.environ["FENCING_TOKEN"] == switch
 
 
 @pytest.mark.integration

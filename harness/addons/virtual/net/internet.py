@@ -11,7 +11,6 @@ from typing import Any
 
 from splitbrain.harness.addons.virtual.net.abi import Address
 from splitbrain.harness.addons.virtual.net.bindings import Bindings
-from splitbrain.harness.addons.virtual.net.repeats import Repeats
 from splitbrain.harness.addons.virtual.net.taps import Taps
 from splitbrain.harness.addons.virtual.net.traffic import Traffic
 from splitbrain.harness.sim import ports
@@ -37,13 +36,6 @@ class Internet:
         self.loop, self.network, self.traffic = loop, network, traffic
         self.interfaces: dict[str, Interface] = {}  # by address
         self.taps: Taps | None = None  # set if single requests may be broken
-        self.repeats: Repeats | None = None  # set once the run waits for a recovery
-
-    def extra_delay_us(self, src: str, dst: str, message: bytes) -> int:
-        """Return how much later than usual a message between two hosts arrives."""
-        if self.repeats is None or CLIENTS in (src, dst):
-            return 0
-        return self.repeats.delay_us(src, dst, message, self.loop.now_us)
 
     def emit(self, source: str, text: str, /) -> None:
         """Ignore a pipe's log message; `traffic` already records what happens to each segment."""

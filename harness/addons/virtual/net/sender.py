@@ -192,9 +192,7 @@ class Sender:
         self._small_segments += size < self.segment_bytes  # 1 for a partial segment, else 0
         if self._owner.is_remote:
             self._in_flight.append((self._loop.now_us, segment or b""))
-            self._pipe.push(
-                segment, self._internet.extra_delay_us(self.host, self._peer.host, segment or b"")
-            )
+            self._pipe.push(segment)
         else:
             self._acknowledge(size)
             self._peer.receive(segment)

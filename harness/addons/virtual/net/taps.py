@@ -19,6 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from splitbrain.harness.definition.config.credentials.masking import mask_bytes
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.nemesis.requests import CALLEE_RESET_MS, LINGER_MS, Hit, RequestListener, SeenRequest, kind_of
 
@@ -119,6 +120,7 @@ class Tap:
         if self._is_new:
             offers_http2 = segment.startswith(_TLS_GREETING) and _HTTP2_OFFER in segment
             self._is_multiplexed = offers_http2 or segment.startswith(_HTTP2_PREFACE)
+        self._taps.has_secrets |= mask_bytes(segment) != segment  # one that the test was not given
         now_us = self._loop.now_us
         needs_context = len(segment) <= SHORT_BYTES_MAX and now_us <= self._latest_us + REQUEST_US_MAX
         request = SeenRequest(

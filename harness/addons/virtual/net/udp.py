@@ -9,7 +9,6 @@ error "port unreachable".
 from __future__ import annotations
 
 import errno
-import functools
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -63,14 +62,7 @@ def _transmit(interface: Interface, dst: str, datagram: Datagram) -> None:
         deliver(interface, dst, datagram)
     else:
         both_ports = (datagram.source[1], datagram.destination[1])
-        internet = interface.internet
-        launch = functools.partial(
-            internet.network.send_between_ports, interface.name, dst, datagram, both_ports
-        )
-        if extra_us := internet.extra_delay_us(interface.name, dst, datagram.data):
-            internet.loop.post(extra_us, launch)
-        else:
-            launch()
+        interface.internet.network.send_between_ports(interface.name, dst, datagram, both_ports)
 
 
 class UdpSocket(IpSocket):

@@ -33,16 +33,19 @@ _SHORT_ESCAPES = {'"': '"', "/": "/", "'": "'", "\b": "b", "\f": "f", "\n": "n",
 # What precedes a credential, as in `PASSWORD=`, `--requirepass ` or `"token": "`.
 _CREDENTIAL_NAME = rb"""(?i:pass(?:word|wd|phrase)?|pwd?|secret|token|_key|_auth)(?: is)?[\\"',=: ]{1,12}"""
 
-_known: dict[str, str] = {}  # the source of each secret, such as "the variable DB_PASSWORD"
+_known: dict[str, str] = {}  # the source of each secret, such as "the variable DB_PASSWORD"; see `register`
 _public: set[str] = set()  # in lower case
 
 
 def register(value: Any, source: str) -> None:
-    """Mask this value, and the credentials inside it, from now on. `source` says where it was found."""
+    """Mask this value, and the credentials inside it, from now on.
+
+    `source` says where it was found. It is empty for a secret that the test is not given, which costs no evidence.
+    """
     text = str(value)
     for secret in (text, *embedded_secrets(text)):
         if len(secret) >= SECRET_CHARS_MIN:
-            _known.setdefault(secret, source)
+            _known[secret] = _known.get(secret) or source
 
 
 def register_secrets(settings: Mapping[str, Any]) -> None:
@@ -70,8 +73,8 @@ def known() -> frozenset[str]:
 
 
 def sources() -> list[str]:
-    """Return where the registered secrets were found."""
-    return sorted(set(_known.values()))
+    """Return where the secrets that the test is given were found."""
+    return sorted(set(_known.values()) - {""})
 
 
 def mask(text: str) -> str:

@@ -24,7 +24,7 @@ _SETTING_NAME = re.compile(
 )
 #: A switch, a shell variable, a path, or the next flag.
 _NOT_A_SECRET = re.compile(
-    r"(?i:true|false|none|null|enabled?|disabled?|required|optional)"
+    r"(?i:true|false|on|off|yes|no|0|1|none|null|enabled?|disabled?|required|optional)"
     r"|\$[A-Z_][A-Z0-9_]*|\$[({].*|(?:/[a-z0-9_.-]+){2,}|--[a-zA-Z_-]+(?:=.*)?"
 )
 #: Passwords in SQL, and in the configuration of Redis.

@@ -2,12 +2,12 @@
 
     $ GITHUB_TOKEN=... DB_PASSWORD=... splitbrain run --system db.py:Db --pass-env DB_PASSWORD
 
-    the adapter, its clients and its nodes   see DB_PASSWORD, which is therefore masked
+    the adapter, its clients and its nodes   see DB_PASSWORD, so their data and messages are withheld
     git, pip, Docker and Compose             see both, through `whole_environment`
 
 A command *hides* the variables that look like secrets by removing them from `os.environ`, before it imports any code of
-the user's. So no child process inherits one by oversight. A program that calls splitbrain keeps its environment, and
-all secrets in it count as given.
+the user's. So no child process inherits one by oversight. Each is still masked, since a node may find it in a file.
+A program that calls splitbrain keeps its environment, and all secrets in it count as given.
 """
 
 from __future__ import annotations
@@ -25,8 +25,7 @@ _secrets: dict[str, str] = {}  # the variables that are hidden, or given only to
 
 def hide_secrets(exceptions: Collection[str] = ()) -> None:
     """Hide the secret variables of this process, in which no code of the user's has run yet."""
-    for name in set(_secret_variables()).difference(exceptions):
-        _secrets[name] = os.environ.pop(name)
+    inherit({name: os.environ.pop(name) for name in set(_secret_variables()).difference(exceptions)})
 
 
 def secrets() -> dict[str, str]:
@@ -35,8 +34,11 @@ def secrets() -> dict[str, str]:
 
 
 def inherit(variables: Mapping[str, str]) -> None:
-    """In a worker process, take over the `secrets` of the parent."""
+    """Take over hidden variables, such as the `secrets` of a parent, and mask their values."""
     _secrets.update(variables)
+    for name, value in variables.items():
+        for secret in search.in_variable(name, value):
+            masking.register(secret, source="")
 
 
 def give(names: Collection[str]) -> None:

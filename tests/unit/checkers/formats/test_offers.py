@@ -373,8 +373,15 @@ def test_a_wrapped_result_is_offered_by_its_path(member, seen, verdict):
 @pytest.mark.parametrize("names", [("get", "get"), ("begin", "get", "put", "commit")])
 def test_a_field_of_every_operation_is_not_offered_as_the_result_of_reads_that_found_nothing(names):
     records = (
-        {"process": 0, "f": name, "start": 10 * place, "end": 10 * place + 5, "cpu": 1}
+        {"process": 0, "f": name, "start": 10 * place, "end": 10 * place + 5, "lane": 1 + place % 2}
         | {"get": {"key": "k"}, "put": {"key": "k", "value": 1}}.get(name, {})
         for place, name in enumerate(names)
     )
-    assert offers_in(question_on(as_json_lines(records)))[0] == ["ignore=cpu"]
+    assert offers_in(question_on(as_json_lines(records)))[0] == ["ignore=lane"]
+
+
+@pytest.mark.parametrize("column", ["error", "error_code"])
+def test_an_error_that_may_be_a_status_of_success_is_a_question(column):
+    text = log(op("put", 1), op("get", 1), op("put", 2) | {column: 204}, op("get", 1))
+    offers = offers_in(question_on(text))
+    assert [validity(text, *offer) for offer in offers] == ["invalid", "valid"]

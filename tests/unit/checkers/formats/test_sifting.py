@@ -171,6 +171,7 @@ def test_a_row_of_settings_is_offered_as_options(row, option):
         ("final", {"reads": [{"value": 1}]}),
         ("phases", [{"name": "final", "state": 1}]),
         ("init", [{"name": "x", "value": 5}]),
+        ("final_read", rows(("get", 1))[0]),
     ],
 )
 def test_a_second_list_that_may_hold_data_is_skipped_only_by_an_option(seen, verdict, name, content):
@@ -224,7 +225,6 @@ def test_comments_are_skipped(seen, verdict, write, sign):
         (",", "# kill n1, n2, n3, n4"),
         (",", "# phase 2,,,,,"),
         (",", "#phase,,,,,"),
-        (",", "# a, b, c, d, e, f"),
         (" ", "# kill the leader now"),
         (" ", "# then read the key again"),
     ],
@@ -234,6 +234,17 @@ def test_a_comment_hides_no_row_of_a_table(seen, verdict, separator, comment):
     found = verdict_on("".join(f"{comment}\n{line}\n" for line in lines))
     assert found.valid == verdict
     assert "skipped 4 lines of comments" in screen(found)
+
+
+@TWINS
+def test_a_line_with_all_cells_is_a_row_whatever_its_start(seen, verdict):
+    text = f"key,op,value,start,end\na,1,1,0,1\na,0,1,2,3\n# g,1,1,4,5\n# g,1,2,6,7\n# g,0,{seen},8,9\n"
+    assert verdict_on(text, "f=op:0=read,1=write").valid == verdict
+
+
+def test_prose_with_as_many_cells_as_a_row_is_named():
+    with pytest.raises(HistoryError, match="row 5"):
+        verdict_on(as_csv(overwrite(2)) + "# a, b, c, d, e, f\n")
 
 
 @pytest.mark.parametrize(("seen", "verdict"), [("b", "valid"), ("c", "invalid")])

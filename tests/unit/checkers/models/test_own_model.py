@@ -2,9 +2,11 @@
 
 import contextlib
 import re
+import runpy
 import signal
+import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import pytest
 
@@ -54,6 +56,14 @@ class Frozen:
 class Growing(list):
     def __hash__(self):
         return len(self)
+
+
+@dataclass(frozen=True)
+class Uncompared:
+    seen: list = field(default_factory=list, compare=False)
+
+    def append(self, value):
+        self.seen.append(value)
 
 
 def failing(_self, _state, _operation):
@@ -117,6 +127,7 @@ MISTAKES = {
         r"compare by identity.*frozen",
     ),
     "changed in place": (Growing, in_place, r"mutated the state"),
+    "changed outside its hash": (Uncompared, in_place, r"mutated the state"),
 }
 
 
@@ -582,3 +593,22 @@ def test_a_sentence_that_may_be_a_state_is_noted():
 
     verdict = check_linearizable(asked(("take", 30, None)), stepping(10, take))
     assert any("to reject the operation, return Inconsistent(reason)" in note for note in verdict.notes)
+
+
+@pytest.mark.parametrize("seen", ["memory.seen", "memory.get()", "get()"])
+def test_data_in_a_module_beside_the_model_is_impure(tmp_path, monkeypatch, seen):
+    (tmp_path / "memory.py").write_text("seen = set()\ndef get(): return seen\n")
+    (tmp_path / "model.py").write_text(
+        "import memory\nfrom memory import get\nfrom splitbrain import Inconsistent\n"
+        "def step(self, state, operation):\n"
+        f"    if operation.f == 'write': {seen}.add(operation.argument)\n"
+        f"    return state if operation.f == 'write' or operation.result in {seen} else Inconsistent('no')\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    step = runpy.run_path(str(tmp_path / "model.py"))["step"]
+    del sys.modules["memory"]
+
+    verdict = check_linearizable(FINE, type("Seen", (Max,), {"step": step})())
+
+    assert verdict.valid == "unknown"
+    assert "seen" in verdict.cause
