@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import shlex
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.history import HistoryError
@@ -32,6 +32,7 @@ from splitbrain.checkers.interpret.names import (
     SERIALS,
     field_of,
     role_of,
+    role_of_simple,
     spelling,
     words_of,
 )
@@ -123,6 +124,8 @@ def expect_few_fields(paths: Collection[str], source: str) -> None:
 class Layout:
     """The roles of the fields with these `paths`. With `has_invocations`, the records are events.
 
+    With `has_fixed_names`, the format defines its fields, so a compound name is one of the user's own.
+
     Attributes:
         unknown: the paths without a role.
         annotations: the paths that are ignored because of their names.
@@ -132,14 +135,20 @@ class Layout:
     """
 
     def __init__(
-        self, paths: Collection[str], mapping: FieldMapping, questions: Questions, *, has_invocations: bool
+        self,
+        paths: Collection[str],
+        mapping: FieldMapping,
+        questions: Questions,
+        *,
+        has_invocations: bool,
+        has_fixed_names: bool,
     ) -> None:
         expect_few_fields(paths, questions.source)
         self._mapping, self.questions = mapping, questions
         self.unknown: list[str] = []
         self.annotations: list[str] = []
         self._sources: dict[str, list[Source]] = defaultdict(list)  # by role
-        self._add_by_name(paths)
+        self._add_by_name(paths, role_of_simple if has_fixed_names else role_of)
         self._add_by_option()
         self.has_invocations = has_invocations
         self.is_whole = not has_invocations and self._settle_times()
@@ -186,9 +195,9 @@ class Layout:
         """Whether an option names a field with this role."""
         return any(source.role == role for source in self._mapping.sources)
 
-    def _add_by_name(self, paths: Iterable[str]) -> None:
+    def _add_by_name(self, paths: Iterable[str], role_by_name: Callable[[str], str | None]) -> None:
         for path in paths:
-            role = role_of(path)
+            role = role_by_name(path)
             given = {source.role for source in self._mapping.sources if source.path == path}
             # A field such as "result" still holds what reads return, if the user says what it is for updates.
             keeps_role = role in ("value", "result") and given <= {"outcome", "rows", "argument"}

@@ -165,7 +165,7 @@ def _simplified(path: str) -> str:
     ['input.val', 'key', 'expected', 'swapped', 'key_value']
     """
     group, dot, name = path.rpartition(".")
-    if "_" not in name or _role_of_simple(path) is not None:
+    if "_" not in name or role_of_simple(path) is not None:
         return path
     prefix, _, after_prefix = name.partition("_")
     before_suffix, _, suffix = name.rpartition("_")
@@ -173,8 +173,9 @@ def _simplified(path: str) -> str:
         return "kind" if after_prefix in ("type", "name") else _simplified(after_prefix)
     if prefix == "cas" and after_prefix in _SUCCESSES:
         return f"{group}{dot}swapped"
-    # Beside other fields, "request_start" is rather a time than the bound of a scan.
-    if prefix in (*REQUESTS, *RESPONSES) and not group and after_prefix != "start":
+    # Beside other fields, "request_start" may be a time, and "request_key" may identify a request for its retries.
+    is_doubtful = after_prefix == "start" or name == "request_key"
+    if prefix in (*REQUESTS, *RESPONSES) and not group and not is_doubtful:
         return _simplified(f"{prefix}.{after_prefix}")
     for rest, roles in (
         (after_prefix, _PREFIXES.get(prefix, ())),
@@ -192,10 +193,11 @@ def role_of(path: str) -> str | None:
     >>> [role_of(path) for path in ("val", "input.value", "output.value", "meta.host", "meta.key", "errno")]
     ['value', 'argument', 'result', 'annotation', None, None]
     """
-    return _role_of_simple(_simplified(path))
+    return role_of_simple(_simplified(path))
 
 
-def _role_of_simple(path: str) -> str | None:
+def role_of_simple(path: str) -> str | None:
+    """Like `role_of`, but give a compound name no role."""
     group, _, name = path.rpartition(".")
     role = _ROLES.get(_spelled(name)) or time_role(name)
     if not group:

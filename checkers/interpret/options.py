@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.history import HistoryError, ModelTerms
+from splitbrain.checkers.history import HistoryError, ModelTerms, Op
 from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.interpret.names import SCAN_ROLES, field_of, role_of, word
@@ -195,11 +195,11 @@ def mapping_of(fields: Fields, terms: ModelTerms | None = None) -> FieldMapping:
 
 
 def _may_header_ignore(name: str) -> bool:
-    """Whether it is the word of an assumption that a header may declare, or a field whose name means nothing."""
+    """Whether it is the word of an assumption that a header may declare, or a field that our format does not define."""
     path = _normalize_path(name)
     if path in NAMED_ASSUMPTIONS:
         return path in DECLARABLE
-    return role_of(path) is None and role_of(path.partition(".")[0]) is None
+    return path.partition(".")[0] not in ("time", *Op.__struct_fields__)
 
 
 def _assumed_word(name: str) -> str:

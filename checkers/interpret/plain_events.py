@@ -31,7 +31,9 @@ def layout_of(paths: Sequence[str], mapping: FieldMapping) -> Layout:
     """Return the layout of events that have these fields, beside a process, a type and an f."""
     given = {source.role for source in mapping.sources}
     required = [path for path in REQUIRED if path not in given]
-    return Layout(dict.fromkeys((*required, *paths)), mapping, Questions(""), has_invocations=True)
+    return Layout(
+        dict.fromkeys((*required, *paths)), mapping, Questions(""), has_invocations=True, has_fixed_names=True
+    )
 
 
 def plain_event(layout: Layout, cells: Cells, place: int) -> Op | None:

@@ -295,11 +295,11 @@ class Reading:
         self.shorthands.mapping = self.mapping
         whole_groups = self._whole_groups(records.shapes)
         cells = [cells_of(shape, self.mapping, self.source, whole_groups) for shape in records.shapes]
+        self.is_jepsen |= self.parsed.format == "json" and cells[0].keys() >= _JEPSEN_FIELDS  # its export
         layout = self._layout(cells)
         if self.parsed.may_have_nans:
             keep_doubtful(cells, layout, self.mapping.ignored)
             layout = self._layout(cells)  # without the fields that had only NaN
-        self.is_jepsen |= self.parsed.format == "json" and cells[0].keys() >= _JEPSEN_FIELDS  # its export
         self.is_jepsen &= not layout.is_whole
         return _LaidOut(
             records, cells, layout, unknown_fields(records, cells, layout, is_exempt=self.is_jepsen)
@@ -370,7 +370,14 @@ class Reading:
             == "invoke"
             for one in cells
         )
-        return Layout(paths, self.mapping, self.questions, has_invocations=has_invocations)
+        has_fixed_names = has_invocations and (self.is_native or self.is_jepsen)
+        return Layout(
+            paths,
+            self.mapping,
+            self.questions,
+            has_invocations=has_invocations,
+            has_fixed_names=has_fixed_names,
+        )
 
     def _read_spans(
         self, records: Records, rows: Sequence[Row], entries: Sequence[Entry], layout: Layout

@@ -17,7 +17,8 @@ from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.definition import plan as plans
-from splitbrain.harness.definition.config import availability, durations
+from splitbrain.harness.definition.config import availability, durations, flags
+from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.report import page
@@ -37,6 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help=f"how long to search (default {BUDGET_S:g}s)",
     )  # fmt: skip
     add("--tries", type=int, default=TRIES, metavar="N", help=f"reruns from each time (default {TRIES})")
+    flags.add_flags(parser, [SETTINGS["pass_env"]], {})
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 

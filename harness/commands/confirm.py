@@ -16,7 +16,9 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.nightly import locked
 from splitbrain.harness.commands.progress import ProgressLine
+from splitbrain.harness.definition.config import flags
 from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
 from splitbrain.harness.rows import Row
 from splitbrain.harness.search.nightly import night, plain_text, relocation, reports, settings
@@ -38,6 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("--budget", metavar="TIME", default="2h", help="how long the command may take (default 2h)")
     add("--jobs", type=int, metavar="N", help=pool.JOBS_HELP)
+    flags.add_flags(parser, [SETTINGS["pass_env"]], {})
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 

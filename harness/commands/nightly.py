@@ -17,7 +17,9 @@ from splitbrain.harness.commands import next_steps
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.commands.run import subject_line
+from splitbrain.harness.definition.config import flags
 from splitbrain.harness.definition.config.paths import from_here
+from splitbrain.harness.definition.config.table import SETTINGS
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.report.archive import prune
 from splitbrain.harness.report.archive.listing import shown_size
@@ -59,6 +61,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="split the work into N parts and run part I; for the jobs of a CI matrix",
     )
     add("--jobs", type=int, metavar="N", help=pool.JOBS_HELP)
+    flags.add_flags(parser, [SETTINGS["pass_env"]], {})
     add(
         "--verbose",
         action="store_true",

@@ -48,6 +48,7 @@ from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
 from splitbrain.harness.definition import workloads
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.definition.drivers.invariants import InvariantViolation
 from splitbrain.harness.definition.drivers.transport import NotSent
 from splitbrain.harness.definition.plan import Plan
@@ -276,7 +277,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
             else:
                 early_lines.append((machine, line))
         if has_ended and not is_ready:
-            raise SetupError(process.exit_message())
+            raise SetupError(shell.with_advice(process.exit_message()))
         return is_ready
 
     def _raise_init_timeout(self, machine: Machine) -> None:

@@ -52,6 +52,7 @@ _ROWS = (
     SETTINGS["time_limit_s"],
     dataclasses.replace(SETTINGS["fault_interval_s"], flag="--nemesis-interval"),
     SETTINGS["store"],
+    SETTINGS["pass_env"],
 )
 #: Flags that set an option of the workload, where it has one of that name.
 _OPTIONS = (

@@ -25,6 +25,7 @@ from typing import Any
 from splitbrain.harness.addons.maelstrom.node import NodeProcess, why_not_started
 from splitbrain.harness.addons.maelstrom.pace import INIT_S, Machine, Pace
 from splitbrain.harness.addons.tracing import TracedProcess, current_cpu
+from splitbrain.harness.definition.config.credentials import shell
 from splitbrain.harness.errors import ConfigError, CutShort, NodeCrash, SetupError
 from splitbrain.harness.seeds import HasRandom, Streams
 from splitbrain.harness.sim.kernel.clock import SimClock
@@ -108,7 +109,7 @@ class VirtualTimePace(Pace):
             try:
                 self._step(machine)
             except NodeCrash as crash:
-                raise SetupError(str(crash)) from None
+                raise SetupError(shell.with_advice(str(crash))) from None
         return None
 
     def facts(self) -> dict[str, Any]:

@@ -40,6 +40,7 @@ class ContainerMachines(VirtualMachines):
     """One container for each blueprint, under the same name. Subclasses decide which programs run in them."""
 
     _private = container_view.PRIVATE
+    has_private_folders = False
 
     def __init__(
         self, plan: Plan, service: Service, directory: Path, tracer: Path, blueprints: Mapping[str, Blueprint]

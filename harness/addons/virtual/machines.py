@@ -90,6 +90,7 @@ class VirtualMachines(Machines):
     """
 
     _private = PRIVATE  # where servers see the harness's files
+    has_private_folders = True
     poll_s_min = 0.5  # more frequent polls would cost more CPU time than a moderate load
 
     def __init__(

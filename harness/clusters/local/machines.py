@@ -77,6 +77,8 @@ def build_shims(kinds: Sequence[str], directory: Path) -> dict[str, PurePosixPat
 class LocalMachines(Machines):
     """Processes of this machine, each in a network namespace of its own."""
 
+    has_private_folders = True
+
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         super().__init__(plan, service, directory, backend)
         self._processes: dict[str, subprocess.Popen[bytes]] = {}

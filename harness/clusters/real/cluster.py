@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import re
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -28,7 +29,7 @@ from splitbrain.harness.clusters.base import Observations, OptionalFeatures, Ref
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cpu_sampler import CpuSampler
-from splitbrain.harness.clusters.real.host import cpu_meter
+from splitbrain.harness.clusters.real.host import cpu_meter, private_folders
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.node import RealNode
@@ -151,6 +152,8 @@ class RealCluster(RealTarget, OptionalFeatures):
                 raise RefusedCall(f"{error}\n{explanation(refused)}") from None
             if isinstance(self.access, AdapterAccess):
                 error.args = (shell.with_advice(str(error)),)
+            if self.machines.has_private_folders and re.search("No such file|FileNotFoundError", str(error)):
+                error.args = (f"{error}\n{private_folders.ADVICE}",)
         elif isinstance(error, OSError):
             where = f"{error.filename}: " if error.filename else ""
             raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None

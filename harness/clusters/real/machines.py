@@ -114,10 +114,12 @@ class Machines(ABC):
         fuse: the nodes' FUSE disks, which replace the disk shim where they are available.
         poll_s_min: the shortest pause between two requests for a node's status.
         key_prefix: goes before the clients' keys, if the nodes may hold data from before the run.
+        has_private_folders: whether the nodes see this machine's files, apart from its temporary folders.
     """
 
     poll_s_min = 0.0
     key_prefix = ""
+    has_private_folders = False
     start_s_max = float("inf")  # limits the first wait for the nodes
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:

@@ -170,6 +170,7 @@ class Node(NamedTuple):
         name: n1, n2, ...
         address: the IP address at which other nodes and clients reach it.
         data: the data directory, which is also the working directory of its programs. It survives kills.
+            It is empty in the methods that run beside the clients, such as `connect` and `leads`.
         nodes: the addresses of all nodes by name, including this one.
         python: the Python interpreter on the node, for systems written in Python.
     """

@@ -49,6 +49,10 @@ class AtNode(Abd):
     def start(self, node):
         return ["sh", "-c", "exit ${{CI_JOB_TOKEN:?}}"]
 
+class WithoutFile(AtNode):
+    def start(self, node):
+        return ["cat", "/var/tmp/absent.conf"]
+
 class AtRead(Abd):
     node_count, failover_s, restart_s, ready_timeout_s = 1, 0.5, 0.5, 2
 
@@ -151,6 +155,45 @@ def test_an_adapter_that_fails_is_told_of_the_hidden_variables(command, words):
 def test_so_is_one_that_cannot_be_imported(command, tmp_path):
     (tmp_path / "db.py").write_text('import os\nos.environ["CI_JOB_TOKEN"]\n')
     assert ADVICE in command(*RUN, "--system=db.py:Db")
+
+
+@pytest.mark.parametrize("name", ["nightly", "confirm", "bisect", "maelstrom"])
+def test_each_command_that_starts_nodes_takes_the_advised_flag(cli, name):
+    assert "--pass-env: expected one argument" in cli(name, "--pass-env").stderr
+
+
+@pytest.mark.integration
+def test_a_resumed_sweep_takes_it_too(command, tmp_path):
+    command("sweep", *RUN[1:-1], "--seeds=1:3", "--as-stated", "--no-basic-checks", "--system=db.py:AtRead")
+    (file,) = (tmp_path / "store").glob("*.jsonl")
+    file.write_text(file.read_text().partition("\n")[0] + "\n")
+
+    output = command("sweep", f"--resume={file}", "--pass-env=CI_JOB_TOKEN")
+
+    assert "INVALID" in output
+    assert ADVICE not in output
+
+
+@pytest.mark.integration
+def test_a_maelstrom_node_is_told_of_the_variables_and_can_be_given_one(command, tmp_path):
+    node = tmp_path / "node.sh"
+    node.write_text('#!/bin/sh\necho "length ${#CI_JOB_TOKEN}" >&2\nexit 1\n')
+    node.chmod(0o755)
+    words = "maelstrom", "-w", "echo", "--bin=./node.sh", "--node-count=1", "--time-limit=1"
+
+    assert ADVICE in command(*words)
+    assert f"length {len(TOKEN)}" in command(*words, "--pass-env=CI_JOB_TOKEN")
+
+
+def test_a_report_keeps_the_environment(command, tmp_path):
+    (tmp_path / "model.py").write_text('import os\nraise ValueError(len(os.environ["CI_JOB_TOKEN"]))\n')
+    (tmp_path / "h.jsonl").write_text('{"process": 0, "f": "write", "value": 1, "start": 1, "end": 2}\n')
+    assert f"ValueError: {len(TOKEN)}" in command("report", "h.jsonl", "--model=model.py:M")
+
+
+@pytest.mark.integration
+def test_a_node_that_misses_a_file_is_told_of_its_own_folders(command):
+    assert "splitbrain docs clusters" in command(*RUN, "--system=db.py:WithoutFile")
 
 
 def test_a_scenario_keeps_the_environment(command, tmp_path):

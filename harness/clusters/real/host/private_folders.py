@@ -32,6 +32,7 @@ from splitbrain.nemesis.linux.mounts import Mount
 TMP, VAR_TMP = Path("/tmp"), Path("/var/tmp")  # noqa: S108
 #: In an adapter's `environment`, this names the files for code coverage, which the user reads after the run.
 COVERAGE_VARIABLE = "LLVM_PROFILE_FILE"
+ADVICE = "Each node has its own /tmp, /var/tmp and /dev/shm; to share a file there, see `splitbrain docs clusters`."
 
 # Regular expressions for a path within a text: the boundary before it, and its part after a known directory.
 PATH_START = r"(?<![\w.-])"

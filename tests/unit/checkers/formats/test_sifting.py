@@ -412,3 +412,36 @@ def test_only_an_acknowledged_write_is_called_lost(outcome, name):
     steps[2]["process"] = steps[3]["process"] = 1
     steps[3]["type"] = outcome
     assert verdict_on(as_json_lines(steps)).anomaly_names == (name,)
+
+
+def lost_write(field):
+    """Each operation has its own value in this field."""
+    lines = events(("write", 1, 1), ("read", None, None))
+    return [
+        {name: cell for name, cell in line.items() if name != "key"} | {field: f"r{place // 2}"}
+        for place, line in enumerate(lines)
+    ]
+
+
+@pytest.mark.parametrize("field", ["request_key", "op_key", "input_key"])
+def test_a_compound_name_has_no_role_where_the_format_fixes_the_names(field):
+    edn = "".join(
+        "{"
+        + " ".join(f":{name} {json.dumps(cell).replace('null', 'nil')}" for name, cell in line.items())
+        + "}\n"
+        for line in lost_write(field)
+    )
+    assert (
+        verdict_on(re.sub('"(invoke|ok|read|write)"', r":\1", edn), model="etcd-register").valid == "invalid"
+    )
+
+    header = {"splitbrain": "history", "version": 1, "model": "etcd-register"}
+    with pytest.raises(AmbiguousHistoryError, match=f"ignore={field}"):
+        verdict_on(as_json_lines([header, *lost_write(field)]))
+    header["fields"] = [f"ignore={field}"]
+    assert verdict_on(as_json_lines([header, *lost_write(field)])).valid == "invalid"
+
+
+def test_a_request_key_may_be_for_idempotency_in_any_file():
+    with pytest.raises(AmbiguousHistoryError, match="ignore=request_key"):
+        verdict_on(as_json_lines(lost_write("request_key")))
