@@ -42,6 +42,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         services: the service of each node of a deployment.
         left_behind, removal: see `harness.store.left_behind`.
         secrets: where the secrets come from for which evidence is withheld, such as "the variable DB_PASSWORD".
+        discarded_file: one of the user's files that a node has written only in its own temporary folders.
         programs, environment: digests or versions of all that a virtual run depends on, by name.
         refused_calls: see `harness.store.refused_calls`.
         is_exact: whether a second run had the same events; None if there was none. If not, `divergence` says where.
@@ -73,6 +74,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     finished_jobs: tuple[str, ...] = ()
     restarts_by_policy: dict[str, int] = {}
 
+    discarded_file: str = ""
     programs: dict[str, str] = {}
     environment: dict[str, str] = {}
     preempted_hosts: tuple[str, ...] = ()

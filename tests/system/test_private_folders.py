@@ -107,6 +107,20 @@ def test_a_folder_with_a_mount_in_it_is_revealed_without_root(folders, cluster):
     assert (folders[2] / "mine").read_text() == "original\n"
 
 
+@pytest.mark.parametrize("cluster", ["local", "virtual"])
+@pytest.mark.parametrize(("file", "is_named"), [("new.txt", True), ("__pycache__/a.pyc", False)])
+def test_a_run_names_a_change_to_the_users_folder_that_it_discards(cli, folders, cluster, file, is_named):
+    project = folders[0]
+    write_adapter(
+        project, f"mkdir -p {project}/__pycache__; echo node | tee own {project}/{file} $TMPDIR/scratch"
+    )
+
+    output = " ".join(cli(*options(cluster, 1), cwd=project).stdout.split())
+
+    assert ("discarded" in output) == is_named
+    assert (f"{project}/{file}" in output) == is_named
+
+
 def output_of_command(cli, project, cluster, *command):
     """Run a command on the node whenever it is polled, and return its last output."""
     with (project / "db.py").open("a") as adapter:

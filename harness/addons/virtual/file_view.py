@@ -14,7 +14,7 @@ import itertools
 import os
 import re
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from splitbrain.harness.addons.tracing import UPTIME_US
@@ -123,6 +123,10 @@ class FileView:
             target = next(filter(Path(path).is_relative_to, (INTERFACES, CONTROL_GROUPS)), Path(path))
             self._sources[target] = self._scratch / target.relative_to("/")
         self._sources[NAME_CACHE] = self._write(NAME_CACHE / "off", "").parent
+
+    def changed_files(self) -> Iterable[Path]:
+        """See `PrivateFolders.changed_files`."""
+        return () if self._folders is None else self._folders.changed_files()
 
     def add_node(self, data: Path, project: Path | None) -> None:
         """Add what only nodes have: a data directory, the user's project, and their own temporary folders."""

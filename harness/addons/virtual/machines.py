@@ -238,6 +238,10 @@ class VirtualMachines(Machines):
             "refused_calls": self.refused_calls(),
         }
 
+    def discarded_files(self) -> Iterable[Path]:
+        views = (view for view in self._views.values() if isinstance(view, FileView))
+        return (file for view in views for file in view.changed_files())
+
     def refused_calls(self) -> list[str]:
         """Return the calls of nodes that failed as on a kernel without them."""
         return sorted(

@@ -18,7 +18,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import BinaryIO
 
@@ -288,6 +288,9 @@ class LocalMachines(Machines):
     async def read_assertions(self, node: str) -> bytes | None:
         file = Path(self._environment(node, self._data_of(node))[SDK_OUTPUT_VARIABLE])
         return read_local_assertions(self._folders[node].real_path(file))
+
+    def discarded_files(self) -> Iterable[Path]:
+        return (file for folders in self._folders.values() for file in folders.changed_files())
 
     def pids(self, node: str) -> Sequence[int]:
         return tree.members(self._processes[node].pid)

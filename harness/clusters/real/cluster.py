@@ -77,6 +77,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._recovery: Recovery | None = None  # the latest result of `recover`, which its caller completes
         self._removed: dict[str, str] = {}  # see `Recovery`
         self._maybe_removed: dict[str, str] = {}
+        self._discarded_file = ""
         self._adapter_faults: list[AdapterFault] = []
         self._latest_faults: dict[tuple[str, str], AdapterFault] = {}  # by name and node
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
@@ -90,6 +91,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             raise
         finally:
             self.access.abort()
+            self._discarded_file = str(min(self.machines.discarded_files(), default=""))
             self._loop.final_step(self.machines.remove)
             self._loop.final_step(self.machines.fuse.close)
         self._loop.raise_if_interrupted()  # Ctrl-C during the cleanup must end a series of runs too
@@ -505,6 +507,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             "nodes_stopped_by_other_faults": excused.total() - excused["disk-error"],
             **(self._application_facts() if machines.plan.is_application else {}),
             **({"secrets": secrets} if (secrets := machines.secret_sources()) else {}),
+            **({"discarded_file": self._discarded_file} if self._discarded_file else {}),
             **machines.facts(),
         }
 

@@ -16,7 +16,7 @@ import os
 import shutil
 import signal
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path, PurePath, PurePosixPath
 from typing import Any, NamedTuple, Protocol
 
@@ -158,6 +158,10 @@ class Machines(ABC):
     def facts(self) -> dict[str, Any]:
         """Return what this kind of cluster adds to the results."""
         return {}
+
+    def discarded_files(self) -> Iterable[Path]:
+        """Return the user's files that nodes have changed only in their own temporary folders."""
+        return ()
 
     def secret_sources(self) -> list[str]:
         """Name the secrets that the nodes' memory, messages or files may hold."""

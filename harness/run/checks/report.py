@@ -258,11 +258,18 @@ def coverage_lines(result: Results, coverage: Coverage) -> list[str]:
 
 
 def withheld_lines(result: Results) -> list[str]:
-    """Return a note that names the secrets for which a run that has not passed keeps less evidence."""
-    if result.valid is True or not result.facts.secrets:
-        return []
-    sources = ", ".join(result.facts.secrets)
-    return [f"note: the nodes' data and messages are withheld, since they may hold a secret: {sources}"]
+    """Return notes on what the run has not kept: evidence that may hold a secret, and changes to the user's files."""
+    lines = []
+    if result.valid is not True and (sources := ", ".join(result.facts.secrets)):
+        lines.append(
+            f"note: the nodes' data and messages are withheld, since they may hold a secret: {sources}"
+        )
+    if file := result.facts.discarded_file:
+        lines.append(
+            f"note: a node's changes to temporary folders are discarded, such as that to {file}; "
+            "to keep them, see `splitbrain docs clusters`"
+        )
+    return lines
 
 
 def server_lines(facts: Facts) -> list[Line]:

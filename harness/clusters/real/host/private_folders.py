@@ -20,7 +20,7 @@ import re
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -82,6 +82,13 @@ class PrivateFolders:
     def close(self) -> None:
         if self._layers is not None:
             scratch.remove_tree(self._layers)
+
+    def changed_files(self) -> Iterator[Path]:
+        """Yield the files in the user's directories that the node has written, apart from Python's caches."""
+        for directory, changes in self._overlays.items():
+            for folder, _, names in os.walk(changes):
+                if Path(folder).name != "__pycache__":
+                    yield from (directory / Path(folder).relative_to(changes) / name for name in names)
 
     # -- paths
 
