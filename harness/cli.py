@@ -227,8 +227,7 @@ def _run_command(argv: Sequence[str] | None) -> int:
     try:
         with terminated_as_interrupted():  # SIGTERM then acts like Ctrl-C
             args = _parse(arguments, owns_process=argv is None)
-            # A caller from Python keeps its environment, and so does a command that starts no nodes.
-            if argv is None and hasattr(args, "pass_env"):
+            if argv is None and args.command != "check":  # a caller from Python keeps its environment
                 _hide_secrets(args)
             # Control characters cannot reach the terminal. A check ends with its verdict, even if its pipe is closed.
             with escaped_output(outlives_reader=arguments[:1] == ["check"]):
@@ -264,7 +263,9 @@ def _parse(arguments: list[str], *, owns_process: bool) -> argparse.Namespace:
 def _hide_secrets(args: argparse.Namespace) -> None:
     from splitbrain.harness.definition.config.credentials import shell  # noqa: PLC0415 - not for `check`
 
-    shell.hide_secrets(exceptions=args.pass_env or ())
+    shell.hide_secrets(exceptions=getattr(args, "pass_env", None) or ())
+    if not hasattr(args, "pass_env"):  # it starts no nodes, so the secrets need only be masked
+        shell.give_all()
 
 
 def _call_main(args: argparse.Namespace) -> int:

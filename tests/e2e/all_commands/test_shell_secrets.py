@@ -204,6 +204,14 @@ def test_a_scenario_keeps_the_environment(command, tmp_path):
     assert command("sim", "run", "login.py:test", "--seed=1").startswith("VALID")
 
 
+def test_a_secret_in_the_failure_of_a_scenario_is_masked(command, tmp_path):
+    (tmp_path / "login.py").write_text(
+        'import os\nasync def test(sim):\n    raise ValueError("bad " + os.environ["CI_JOB_TOKEN"])\n'
+    )
+    assert "ValueError: bad ***" in command("sim", "run", "login.py:test", "--seed=1")
+    assert files_with(TOKEN, tmp_path / "store") == []
+
+
 @pytest.mark.integration
 def test_a_caller_from_python_keeps_its_environment_so_the_token_counts_as_given(
     cli, command, tmp_path, monkeypatch
