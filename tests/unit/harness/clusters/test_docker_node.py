@@ -44,7 +44,8 @@ def test_a_kill_that_is_repeated_does_not_keep_the_keeper_from_telling_the_end(t
         deadline_s = time.monotonic() + 40
         told = tmp_path / "exit"
         while not (told.exists() and told.read_text()) and time.monotonic() < deadline_s:
-            subprocess.run(["pkill", "-KILL", "-P", str(keeper.pid)], check=False)
+            if (tmp_path / "pid.new").exists():  # as in a run, no kill comes while the keeper sets itself up
+                subprocess.run(["pkill", "-KILL", "-P", str(keeper.pid)], check=False)
         assert told.read_text() == "137\n"
     finally:
         keeper.kill()
