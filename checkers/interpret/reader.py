@@ -362,14 +362,7 @@ class Reading:
         paths |= dict.fromkeys(
             sorted(path for path in present if role_of(path) in ("return", "value", "result"))
         )
-        types = [source for source in self.mapping.sources if source.role == "type"]
-        has_invocations = any(
-            event_type(
-                types[0].translate(one.get(types[0].path)) if types else one.get("type", one.get("event"))
-            )
-            == "invoke"
-            for one in cells
-        )
+        has_invocations = self._has_invocations(cells)
         has_fixed_names = has_invocations and (self.is_native or self.is_jepsen)
         return Layout(
             paths,
@@ -378,6 +371,15 @@ class Reading:
             has_invocations=has_invocations,
             has_fixed_names=has_fixed_names,
         )
+
+    def _has_invocations(self, cells: Sequence[Cells]) -> bool:
+        """Whether some record is an invocation, by the field that an option names, or else by the usual ones."""
+        declared = [source for source in self.mapping.sources if source.role == "type"]
+        if declared:
+            types = (declared[0].translate(one.get(declared[0].path)) for one in cells)
+        else:
+            types = (one.get("type", one.get("event")) for one in cells)
+        return "invoke" in map(event_type, types)
 
     def _read_spans(
         self, records: Records, rows: Sequence[Row], entries: Sequence[Entry], layout: Layout

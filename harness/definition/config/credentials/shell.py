@@ -37,8 +37,7 @@ def inherit(variables: Mapping[str, str]) -> None:
     """Take over hidden variables, such as the `secrets` of a parent, and mask their values."""
     _secrets.update(variables)
     for name, value in variables.items():
-        for secret in search.in_variable(name, value):
-            masking.register(secret, source="")
+        _register(name, value, is_given=False)
 
 
 def give(names: Collection[str]) -> None:
@@ -93,6 +92,6 @@ def _secret_variables() -> Iterator[str]:
             yield name
 
 
-def _register(name: str, value: str) -> None:
+def _register(name: str, value: str, *, is_given: bool = True) -> None:
     for secret in search.in_variable(name, value):
-        masking.register(secret, f"the variable {name}")
+        masking.register(secret, f"the variable {name}" if is_given else "")
