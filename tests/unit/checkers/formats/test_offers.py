@@ -373,7 +373,7 @@ def test_a_wrapped_result_is_offered_by_its_path(member, seen, verdict):
 @pytest.mark.parametrize("names", [("get", "get"), ("begin", "get", "put", "commit")])
 def test_a_field_of_every_operation_is_not_offered_as_the_result_of_reads_that_found_nothing(names):
     records = (
-        {"process": 0, "f": name, "start": 10 * place, "end": 10 * place + 5, "lane": 1 + place % 2}
+        {"process": 0, "f": name, "start": 10 * place, "end": 10 * place + 5, "lane": 1 if place else 2}
         | {"get": {"key": "k"}, "put": {"key": "k", "value": 1}}.get(name, {})
         for place, name in enumerate(names)
     )
