@@ -27,6 +27,9 @@ _FORMATS_BY_SUFFIX = {
 }
 #: So many rows show whether the first one is a header.
 _COMPARED_ROWS = 20
+_HEADER_ADVICE = (
+    "; if this row is the header, rename each column whose name is a number or a time, or recurs in its cells"
+)
 
 
 class RawRecords(NamedTuple):
@@ -36,11 +39,13 @@ class RawRecords(NamedTuple):
         records: may be read only once. Reading raises `HistoryError` at a malformed row of a table.
         where: names the line of a record that has been read.
         truncation: a note if the end of the file is missing, else "".
+        first_advice: ends the message if the converter fails on the first record.
     """
 
     records: Iterable[Any]
     where: Where
     truncation: str = ""
+    first_advice: str = ""
 
 
 def split_records(text: Text, file_format: str, name: str) -> RawRecords:
@@ -137,7 +142,8 @@ def _split_table(data: bytes, name: str) -> RawRecords:
     # A first row that looks like data may be a header after all, so each cell then has both names.
     names = [*header, *table.names_by_position(len(header))] if lacks_header else header
     records: Iterator[dict[str, str]] = map(dict, map(zip, repeat(names), cells()))
-    return RawRecords(records, lambda position: f"row {numbers[position]}", truncation)
+    advice = _HEADER_ADVICE if lacks_header else ""
+    return RawRecords(records, lambda position: f"row {numbers[position]}", truncation, advice)
 
 
 _SPLITTERS: dict[str, Callable[[bytes, str], RawRecords]] = {

@@ -52,7 +52,7 @@ class _Items:
         record_count = used_count = 0
         for name, file in files.items():
             fields, numbers, count = convert_records(
-                function, file.records, partial(Position, name, file.where)
+                function, file.records, partial(Position, name, file.where), file.first_advice
             )
             self.numbers_by_file[name] = range(len(self.fields), len(self.fields) + len(fields))
             self.fields += fields

@@ -78,16 +78,21 @@ def load_converter(given: str | Converter) -> Converter:
 
 
 def convert_records(
-    function: Converter, records: Iterable[Any], position: Callable[[int], Position]
+    function: Converter, records: Iterable[Any], position: Callable[[int], Position], first_advice: str
 ) -> tuple[list[Converted], list[int], int]:
     """Return the operations and events of clients, for each the number of its record, and the count of records.
 
     Raises:
-        HistoryError: the function raised an exception, or returned something else.
+        HistoryError: the function raised an exception, or returned something else. For the first record, the message
+            ends with `first_advice`.
     """
     converted: list[Converted] = []
     numbers: list[int] = []
     place = -1
+
+    def failure(problem: str) -> HistoryError:
+        return HistoryError(f"{position(place)}: the converter {problem}{'' if place else first_advice}")
+
     for place, record in enumerate(records):
         try:
             returned = function(record)
@@ -100,18 +105,16 @@ def convert_records(
                     fields = _validated(item)
                 except (ValueError, TypeError, msgspec.ValidationError) as error:
                     problem = str(error).replace(" - at `$.", " for `").replace("Object ", "", 1)
-                    raise HistoryError(
-                        f"{position(place)}: the converter returned {_shown(item)}: {problem}; see docs/convert.md"
-                    ) from None
+                    raise failure(f"returned {_shown(item)}: {problem}; see docs/convert.md") from None
                 if fields.process != "nemesis":
                     converted.append(fields)
                     numbers.append(place)
         except (HistoryError, MemoryError):
             raise
         except (Exception, SystemExit) as error:
-            raise HistoryError(
-                f"{position(place)}: the converter raised {type(error).__name__}: {error}{_origin(error)} on the "
-                f"{type(record).__name__} {_shown(record)}; correct the function, or return None to skip such a record"
+            raise failure(
+                f"raised {type(error).__name__}: {error}{_origin(error)} on the {type(record).__name__} "
+                f"{_shown(record)}; correct the function, or return None to skip such a record"
             ) from error
     return converted, numbers, place + 1
 

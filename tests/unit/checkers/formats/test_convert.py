@@ -243,3 +243,17 @@ def test_the_example_of_the_manual(cli, tmp_path, arguments, code, shown):
     done = cli("check", "--convert", "layout.py:convert", "--model", "kv", *arguments.split(), cwd=tmp_path)
     assert done.returncode == code
     assert shown in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("start_of", [int, lambda cell: int(cell) if cell.isdigit() else []])
+def test_a_header_that_was_taken_for_data_is_told_how_to_be_one(tmp_path, start_of):
+    def convert(row):
+        return write(1, start=start_of(row["start"]), end=99)
+
+    (path := tmp_path / "history.csv").write_text("start,1,2\n5,a,b\n")
+    with pytest.raises(HistoryError, match=r"row 1: .* rename each column whose name is a number"):
+        check(path, "register", convert=convert)
+
+    path.write_text("start,r1,r2\nsoon,a,b\n")
+    with pytest.raises(HistoryError, match=r"row 2: (?!.*rename)"):
+        check(path, "register", convert=convert)
