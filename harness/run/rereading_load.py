@@ -41,7 +41,7 @@ from splitbrain.checkers.history import SCAN
 from splitbrain.harness.definition import workloads
 from splitbrain.harness.definition.plan import Plan
 from splitbrain.harness.definition.plan.model import turn_s
-from splitbrain.harness.definition.plan.operations import PlannedOp, keys_of
+from splitbrain.harness.definition.plan.operations import FIRST_STAND_IN, PlannedOp, keys_of
 from splitbrain.harness.definition.workloads.planning import finals
 from splitbrain.harness.definition.workloads.register import VALUES
 from splitbrain.harness.run.context import RunContext
@@ -53,8 +53,6 @@ from splitbrain.nemesis.target import OutputTarget
 #: A disturbance holds as many keys as are in use at a time, within these limits.
 HELD_KEYS_MIN, HELD_KEYS_MAX = 3, 20
 NEWEST_KEYS = 2  # so many of them are read on each node that has started
-#: Far above the planned keys, and independent of them, so that a plan that is cut short has the same stand-ins.
-FIRST_STAND_IN = 900_001
 
 
 class RereadingLoad(PlannedLoad):

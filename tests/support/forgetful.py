@@ -108,6 +108,21 @@ class Store(splitbrain.System):
         request(node.address, "exit")
 
 
+class FixedKeys(Store):
+    """It has registers for `key_count` keys."""
+
+    key_count = 100
+
+    def read(self, node, key):
+        return super().read(node, self._register(key))
+
+    def write(self, node, key, value):
+        super().write(node, self._register(key), value)
+
+    def _register(self, key):
+        return [f"r{number}" for number in range(self.key_count)][int(key[1:])]
+
+
 class Transacting(Store):
     """Transactions and counters, for a single node."""
 

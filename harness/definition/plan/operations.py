@@ -13,6 +13,10 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 #: Writes whose success does not depend on the state, unlike a cas or the acquisition of a lock.
 UNCONDITIONAL = ("write", "add", "append", "enqueue", "send", "txn")
 
+#: The number of the first key that stands in for another (`harness.run.rereading_load`).
+#: It is far above the planned keys, and independent of them, so that a plan that is cut short has the same stand-ins.
+FIRST_STAND_IN = 900_001
+
 
 class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """An operation that a worker performs at `at_us`, or as soon after that as the worker is idle.
@@ -70,6 +74,10 @@ def keys_of(f: str, key: Any, value: Any) -> set[str]:
     if key is not None:
         return {str(key)}
     return {str(step[1]) for step in _steps(value) if len(step) > 1} if f == "txn" else set()
+
+
+def is_stand_in(key: str) -> bool:
+    return key[1:].isdecimal() and int(key[1:]) >= FIRST_STAND_IN
 
 
 def _steps(value: Any) -> list[Any]:

@@ -8,6 +8,8 @@ from msgspec.structs import replace
 from splitbrain.checkers import read_history
 from splitbrain.harness.definition import plan as plans
 from splitbrain.harness.definition.config import Config
+from splitbrain.harness.run.checks.adapters.hints import STAND_IN_HINT
+from splitbrain.harness.run.checks.coverage.remarks import Remarks
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.store import files, store
 from splitbrain.nemesis.plan.faults import Custom, Kill, PowerLoss
@@ -138,6 +140,17 @@ def test_the_stand_ins_of_transactions_get_final_reads_and_replay(tmp_path):
 
     assert [["r", "k900001", None]] in [op.value for op in stored.final]
     assert run(stored, tmp_path).results.history_sha256 == first.results.history_sha256
+
+
+@pytest.mark.parametrize(("key_count", "is_told"), [(100, True), (1, False)])
+def test_an_adapter_that_fails_only_on_stand_ins_is_told_of_them(tmp_path, key_count, is_told):
+    config = replace(
+        CONFIG, system=f"{forgetful.__file__}:FixedKeys", system_options={"key_count": key_count}
+    )
+    execution = run(replace(plans.draw(config, 1), faults=(TIMED_KILL,)), tmp_path)
+
+    assert execution.results.valid == "unknown"
+    assert (STAND_IN_HINT in execution.coverage.figures[Remarks].hints) == is_told
 
 
 def test_writes_go_on_and_the_stored_plan_replays_without_choices(tmp_path):

@@ -6,9 +6,11 @@ from collections.abc import Collection, Iterator, Sequence
 
 from splitbrain.checkers import Op
 from splitbrain.harness.definition.config.credentials import shell
+from splitbrain.harness.definition.drivers import adapter_errors
 from splitbrain.harness.definition.drivers.damaged_values import undecoded_hint
 from splitbrain.harness.definition.plan import replication
 from splitbrain.harness.definition.plan.components import EVENTUAL_CHECKERS, Components
+from splitbrain.harness.definition.plan.operations import FIRST_STAND_IN, is_stand_in, keys_of
 from splitbrain.harness.run.checks.base import Check
 from splitbrain.harness.run.checks.design import design_of
 from splitbrain.harness.store.check_kinds import check_kind
@@ -39,6 +41,10 @@ EVENTUAL_HINT = (
 DELETE_HINT = (
     "no delete had an effect; if the adapter's `delete` has another purpose, give --option delete=false"
 )
+STAND_IN_HINT = (
+    f"the adapter failed only on keys from k{FIRST_STAND_IN} on, which stand in for others after a kill; let it "
+    "accept any key, and see `splitbrain docs workloads`"
+)
 
 
 def hints_for(
@@ -47,8 +53,11 @@ def hints_for(
     """Yield the hints that fit the failed checks of a run."""
     config, system = components.config, components.system
     runs_user_code = system.adapter is not None or bool(system.command)
-    if runs_user_code and shell.advice() and any(check.code in ADAPTER_FAILURES for check in checks):
-        yield shell.advice()
+    if runs_user_code and any(check.code in ADAPTER_FAILURES for check in checks):
+        if _fails_only_on_stand_ins(ops):
+            yield STAND_IN_HINT
+        elif shell.advice():
+            yield shell.advice()
     failed = {check.name for check in checks if check.valid == "invalid"}
     if not failed:
         return
@@ -68,6 +77,11 @@ def hints_for(
     has_not_recovered = any(kind.follows_healing for kind in kinds)
     if has_not_recovered and not is_operator_declared and _is_down_after_total_outage(record):
         yield OPERATOR_HINT
+
+
+def _fails_only_on_stand_ins(ops: Sequence[Op]) -> bool:
+    keys = [keys_of(op.f, op.key, op.value) for op in ops if adapter_errors.find(op.error)]
+    return bool(keys) and all(any(map(is_stand_in, one)) for one in keys)
 
 
 def _may_be_lag(failed: Collection[str], components: Components, record: RunRecord) -> bool:
