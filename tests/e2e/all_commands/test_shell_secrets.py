@@ -5,9 +5,11 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from splitbrain.harness.addons.virtual.net.taps import Tap, Taps
 from splitbrain.harness.definition.config import Config
 from splitbrain.harness.definition.config.credentials import masking, shell
 from splitbrain.harness.definition.config.credentials.settings import give_named_variables
@@ -119,6 +121,14 @@ def test_so_is_it_in_a_message(hidden):
     ]
 
 
+def test_so_is_it_in_the_kind_of_a_request(hidden):
+    seen, direction = [], Mock()
+    taps = Taps(Mock(now_us=0), seen.append, print, has_secrets=False)
+    for request in ("GET /k24", f"GET /{TOKEN}"):
+        Tap(taps, direction, Mock()).on_segment(direction, 0, request.encode())
+    assert [request.is_secret for request in seen] == [False, True]
+
+
 @pytest.mark.parametrize("switch", ["on", "OFF", "yes", "no", "0", "1"])
 def test_a_switch_is_not_hidden(monkeypatch, switch):
     monkeypatch.setenv("FENCING_TOKEN", switch)
@@ -163,12 +173,14 @@ def test_each_command_that_starts_nodes_takes_the_advised_flag(cli, name):
 
 
 @pytest.mark.integration
-def test_a_resumed_sweep_takes_it_too(command, tmp_path):
+@pytest.mark.parametrize("word", ["--pass-env=CI_JOB_TOKEN", "--config=passing.toml"])
+def test_a_resumed_sweep_takes_it_too(command, tmp_path, word):
+    (tmp_path / "passing.toml").write_text('pass_env = ["CI_JOB_TOKEN"]\n')
     command("sweep", *RUN[1:-1], "--seeds=1:3", "--as-stated", "--no-basic-checks", "--system=db.py:AtRead")
     (file,) = (tmp_path / "store").glob("*.jsonl")
     file.write_text(file.read_text().partition("\n")[0] + "\n")
 
-    output = command("sweep", f"--resume={file}", "--pass-env=CI_JOB_TOKEN")
+    output = command("sweep", f"--resume={file}", word)
 
     assert "INVALID" in output
     assert ADVICE not in output
