@@ -455,6 +455,11 @@ class Network:
             return
         if sample.is_unicast and not _acts(self._split(src, rule)[1]):  # tc has done all
             return
+        # netem may flip any bit of a unicast frame, so that it seems to be of another type, or from another address.
+        owner = self._owner_of(sample.mac) or src
+        is_corrupted = self._split(owner, rule_of(rules, owner, node))[0].corrupt > 0
+        if is_corrupted and (sample.is_unicast or not sample.source):
+            return
         if ":" in sample.source and own is not None and not own.has_ipv6:  # the kernel has discarded it
             return
         meter = Meter(src, node, leak=sample.description)
@@ -467,10 +472,16 @@ class Network:
         for node, sender in self._senders.items():
             if sample.source in sender.paths or sample.source in sender.aliases:
                 return node
+        owner = self._owner_of(sample.mac)
+        if owner is None or self._has_own_links or not sample.source:
+            return owner
+        interfaces = self._nodes[owner].interfaces
+        return owner if interfaces and sample.source in interfaces.devices else None  # or it was forwarded
+
+    def _owner_of(self, mac: str) -> str | None:
         for node, known in self._nodes.items():
-            if known.interfaces is not None and sample.mac in known.interfaces.macs:
-                is_forwarded = sample.source and sample.source not in known.interfaces.devices
-                return None if is_forwarded and not self._has_own_links else node
+            if known.interfaces is not None and mac in known.interfaces.macs:
+                return node
         return None
 
     async def _heal(self, node: str) -> None:

@@ -123,7 +123,10 @@ class Witness:
         if headers.protocol == packet.TCP and any(port in self._open_ports for port in headers.ports):
             self._samples.setdefault(pattern, None)
         elif self._samples.get(pattern) is None:
-            is_unicast = packet_type == socket.PACKET_HOST
+            # A damaged MAC address may be that of a group.
+            is_unicast = packet_type == socket.PACKET_HOST or (
+                packet_type == socket.PACKET_MULTICAST and not headers.is_multicast
+            )
             source = packet.address_text(headers.source)
             self._samples[pattern] = Sample(source, mac.hex(":"), is_unicast, headers.describe())
 

@@ -519,6 +519,26 @@ def test_traffic_that_crosses_a_partition_is_named(options, node, script, target
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("has_queue", [True, False])
+def test_a_frame_that_netem_has_damaged_is_no_leak_but_a_missed_one_is(has_queue):
+    """Netem flips one bit of a frame. It may be in the type, or make the frame a multicast, or turn n1 into n3."""
+
+    async def main():
+        async with (
+            namespaces("tc and netem", has_queue=has_queue, has_own_links=True) as network,
+            agents_on(network) as nodes,
+        ):
+            await network.apply(Ruleset({LINK: LinkRule(corrupt=1.0), ("n3", "n2"): LinkRule(blocked=True)}))
+            kinds = dict.fromkeys("abcdefghij", ("udp", network._nodes["n2"].address, "eth0"))
+            await nodes.ask("n1", "send", "tag", kinds, 500, False, 0)
+            await nodes.ask("n1", "send", "tag", {"kind": GROUP["multicast"]}, 1)
+            await asyncio.sleep(QUIET_S)
+            await network.apply(HEALTHY)
+            assert leaks(network) == (set() if has_queue else {(*LINK, MULTICAST)})
+
+    asyncio.run(main())
+
+
 def test_a_new_source_on_a_foreign_link_is_named_and_then_cut():
     async def main():
         async with namespaces() as network, agents_on(network) as nodes:
