@@ -36,6 +36,7 @@ GUIDES = tuple(
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {
     "docs/sweeps.md": "{wheel}[dask]",
+    "docs/faults.md": "{wheel}[databases]",
     "docs/simulator.md": "pytest",
 }
 #: Options that are appended to keep a command short; the last occurrence of an option wins.
@@ -63,7 +64,10 @@ def commands(page):
     """Return the page's command lines of `splitbrain` and `pytest`."""
     text = re.sub(r"\\\n\s*", "", (ROOT / page).read_text())
     # `confirm` needs a saved failure; tests/e2e/nightly/test_red_to_green.py runs it.
-    return re.findall(r"^(?:\$ |    )((?:splitbrain|pytest) (?!confirm).*?)(?: +#.*)?$", text, re.MULTILINE)
+    # mydb.toml needs a completed template; tests/system/test_first_nights.py completes each.
+    return re.findall(
+        r"^(?:\$ |    )((?:splitbrain|pytest) (?!confirm|\w+ mydb\.toml).*?)(?: +#.*)?$", text, re.MULTILINE
+    )
 
 
 def findings():
@@ -178,7 +182,7 @@ def servers(page, cwd, scripts):
     match Path(page).stem:
         case "own-system":
             with mydb.installed(cwd, scripts):
-                yield {}
+                yield {"init mydb": "init template"}  # mydb.py is the page's adapter
         case "docker":
             with mydb.installed(cwd, scripts) as prefix, mydb.image(cwd, scripts) as name:
                 yield {"shop-": f"{prefix}-", "registry.example.com/mydb:1.4": name}

@@ -133,6 +133,7 @@ def run_with_faults_from_inside(until_all_was_seen):
         kinds = ("membership", "crash", "isolate-new-leader", "bit-flip")
         options = [option for kind in kinds for option in ("--fault", kind)]
         options += ["--time-limit", "25", "--rate", "40", "--seed", seed, "--fault-interval", "3", "--json"]
+        options += ["--damaged-nodes", "1"]  # with two of five dead, the store lets no other one leave
         done = subprocess.run(command(*options), capture_output=True, text=True, check=False, timeout=280)
         assert done.returncode in (0, 2), "a damaged disk may leave nobody who can go on; " + done.stderr
         summary = json.loads(done.stdout.splitlines()[-1])

@@ -56,6 +56,7 @@ def test_default_faults_tell_the_two_apart(tmp_path, monkeypatch, forgets, code)
         "0",
         "--system-option",
         f"forgets={forgets}",
+        "--verbose",
         system=STORE,
     )
     assert found == code, said

@@ -32,9 +32,7 @@ def failing_run():
     assert next(filter(None, runs)) == 1
 def background(function, *args): threading.Thread(target=function, args=args, daemon=True).start()
 def simulator_tests(*subjects):
-    files = [file for name in subjects for file in (ROOT / "tests/unit").rglob(f"test*_{{name}}.py")]
-    files = [file for file in files if "sim" in str(file.relative_to(ROOT))]
-    assert len(files) == len(subjects), files
+    files = [f"tests/unit/harness/addons/asyncio/test_{{name}}.py" for name in subjects]
     python("-m", "pytest", "-q", "-p", "no:cacheprovider", "-W", "default", *files, cwd=ROOT)
 """
 

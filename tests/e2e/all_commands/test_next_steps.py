@@ -44,6 +44,7 @@ class Db(Base):
     node_count = 1
 class App(Base):
     system_profile, roles, client_roles, supervised_roles = "application", ["api", "cache"], ["api"], ["api"]
+    holds_no_data = ["cache"]
 class BrokenModel:
     name = "broken"
     def initial(self):
