@@ -93,7 +93,8 @@ def perform(cli, tmp_path):
 
 @pytest.mark.parametrize(("system", "command"), CASES)
 def test_the_one_next_step_tests_the_same_system(perform, tmp_path, system, command):
-    (tmp_path / "my.toml").write_text(f'{SETTINGS[system]}budget = "5m"\nruns = 1\n')
+    runs = 3 if system == "App" else 1  # its first seed has faults of requests, and its nodes send none
+    (tmp_path / "my.toml").write_text(f'{SETTINGS[system]}budget = "5m"\nruns = {runs}\n')
     done = perform(COMMANDS[command])
     assert done.returncode == 0, done
     (line,) = re.findall(r"^  next +.*: splitbrain (.*)$", done.stdout, re.MULTILINE)

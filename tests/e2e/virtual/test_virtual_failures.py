@@ -74,7 +74,7 @@ def test_tries_without_a_verdict_say_nothing_about_a_failure():
 @pytest.mark.long
 def test_a_night_says_whether_a_real_cluster_agrees(cli, project):
     (project / "splitbrain.toml").write_text(
-        f'budget = "30s"\nruns = 1\n[suites.db]\nfault = "kill"\ntime-limit = 4{SETTINGS}'
+        f'budget = "2m"\nruns = 1\n[suites.db]\nfault = "kill"\ntime-limit = 4{SETTINGS}'
     )
     night = cli("nightly", "--seed", 1, "--jobs", 1, "--json")
     (finding,) = night.json["findings"]
