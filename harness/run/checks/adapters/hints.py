@@ -51,7 +51,7 @@ def hints_for(
     checks: Sequence[Check], ops: Sequence[Op], components: Components, record: RunRecord
 ) -> Iterator[str]:
     """Yield the hints that fit the failed checks of a run."""
-    config, system = components.config, components.system
+    system = components.system
     runs_user_code = system.adapter is not None or bool(system.command)
     if runs_user_code and any(check.code in ADAPTER_FAILURES for check in checks):
         if _fails_only_on_stand_ins(ops):
@@ -59,8 +59,14 @@ def hints_for(
         elif shell.advice():
             yield shell.advice()
     failed = {check.name for check in checks if check.valid == "invalid"}
-    if not failed:
-        return
+    if failed:
+        yield from _hints_for_violations(failed, ops, components, record)
+
+
+def _hints_for_violations(
+    failed: Collection[str], ops: Sequence[Op], components: Components, record: RunRecord
+) -> Iterator[str]:
+    config, system = components.config, components.system
     if system.adapter is None or system.service is None:  # every further hint is about an adapter
         return
     if undecoded := _undecoded_read(ops):  # wrong values explain any failure, so other hints would mislead
@@ -80,8 +86,11 @@ def hints_for(
 
 
 def _fails_only_on_stand_ins(ops: Sequence[Op]) -> bool:
-    keys = [keys_of(op.f, op.key, op.value) for op in ops if adapter_errors.find(op.error)]
-    return bool(keys) and all(any(map(is_stand_in, one)) for one in keys)
+    failures = [op for op in ops if adapter_errors.find(op.error)]
+    for op in failures:
+        if not any(map(is_stand_in, keys_of(op.f, op.key, op.value))):
+            return False
+    return bool(failures)
 
 
 def _may_be_lag(failed: Collection[str], components: Components, record: RunRecord) -> bool:
